@@ -8,8 +8,8 @@ use anyhow::Context as _;
 use tiercel_aggregator_config::Config;
 use tiercel_api::AgentCa;
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, CertsError, KeyPairFiles, Names, Validity, renew_files};
-use tiercel_health::State;
-use tiercel_raft::{Cluster, RENEWAL_COMPONENT};
+use tiercel_health::{Check, State};
+use tiercel_raft::Cluster;
 use tiercel_tls::{Credentials, HandshakeError, HttpsFiles, Reloading, verify_issued};
 use tokio_util::sync::CancellationToken;
 use tracing::info;
@@ -92,7 +92,7 @@ impl CertificateRenewer {
 }
 
 /// Periodically renews the certificate if it is due, and updates the `renewal`, `agent_ca` and
-/// `http_input` health components. Runs until `stop` is canceled. Must be called inside a tokio
+/// `http_input` health checks. Runs until `stop` is canceled. Must be called inside a tokio
 /// runtime.
 pub(crate) fn start(
     cluster: Cluster,
@@ -108,24 +108,20 @@ pub(crate) fn start(
             .as_ref()
             .map(|renewer| renewer.renew_if_due(&cluster, &credentials))
         {
-            Some(Ok(())) => components.set(RENEWAL_COMPONENT, State::Ok, ""),
+            Some(Ok(())) => components.set(Check::Renewal, State::Ok, ""),
             Some(Err(error)) => {
-                components.set(RENEWAL_COMPONENT, State::Failed, &format!("{error:#}"))
+                components.set(Check::Renewal, State::Failed, &format!("{error:#}"))
             }
             None => {}
         }
 
         if let Some((state, reason)) = agent_ca.as_deref().map(AgentCa::health) {
-            components.set("agent_ca", state, &reason);
+            components.set(Check::AgentCa, state, &reason);
         }
 
-        match http_input_tls.as_deref().map(HttpsFiles::error) {
-            Some(None) => components.set("http_input", State::Ok, ""),
-            Some(Some(error)) => {
-                let reason = format!("failed to load `http_input_tls`: {error}");
-                components.set("http_input", State::Degraded, &reason);
-            }
-            None => {}
+        if let Some(error) = http_input_tls.as_deref().map(HttpsFiles::error) {
+            let problem = error.map(|error| format!("failed to load `http_input_tls`: {error}"));
+            components.report_problem(Check::HttpInput, problem);
         }
     });
 

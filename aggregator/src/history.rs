@@ -8,15 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use tiercel_health::{LOSS_WARNING_DURATION, State};
+use tiercel_health::{Check, LOSS_WARNING_DURATION, State};
 use tiercel_history::{ConsistencyCheck, History, HistoryError, Members, RepairOutcome, Replica};
 use tiercel_proto::error::Chain;
 use tiercel_raft::{Cluster, PeerRequestError};
 use tokio_util::sync::CancellationToken;
 use tracing::{info, warn};
-
-const COMPONENT: &str = "history_replica";
-const ACTIVITY_COMPONENT: &str = "activity";
 
 /// Copy rate limit, which leaves disk and network bandwidth for the Raft log. Copying a full
 /// history of the default size takes about a minute.
@@ -102,14 +99,8 @@ pub fn start_activity_repair(cluster: Cluster, history: &Arc<History>, stop: Can
             let write_error = history
                 .upgrade()
                 .and_then(|history| history.activity_write_error());
-            match write_error.or(problem) {
-                Some(reason) => {
-                    cluster
-                        .components()
-                        .set(ACTIVITY_COMPONENT, State::Degraded, &reason)
-                }
-                None => cluster.components().set(ACTIVITY_COMPONENT, State::Ok, ""),
-            }
+            let components = cluster.components();
+            components.report_problem(Check::Activity, write_error.or(problem));
             tokio::time::sleep(delay).await;
         }
     }));
@@ -159,12 +150,12 @@ impl<M: Members> RepairTask<M> {
         loop {
             self.cluster
                 .components()
-                .record_progress(COMPONENT, PROGRESS_TIMEOUT);
+                .record_progress(Check::HistoryReplica, PROGRESS_TIMEOUT);
             let delay = self.round().await.unwrap_or_else(|error| {
                 let reason = Chain(&error).to_string();
                 self.cluster
                     .components()
-                    .set(COMPONENT, State::Failed, &reason);
+                    .set(Check::HistoryReplica, State::Failed, &reason);
                 RETRY_DELAY
             });
             tokio::time::sleep(delay).await;
@@ -206,10 +197,7 @@ impl<M: Members> RepairTask<M> {
         let problem =
             repair_problem.or_else(|| self.passes.problem(&Peers(self.cluster.clone()).others()));
         let components = self.cluster.components();
-        match problem {
-            Some(reason) => components.set(COMPONENT, State::Degraded, &reason),
-            None => components.set(COMPONENT, State::Ok, ""),
-        }
+        components.report_problem(Check::HistoryReplica, problem);
         self.last_repair = repair;
         Ok(delay)
     }
@@ -220,7 +208,7 @@ impl<M: Members> RepairTask<M> {
             (previous, RepairOutcome::Lost { missing }) if previous != repair => {
                 warn!(missing, "no member has these alerts in its history");
                 self.cluster.components().warn(
-                    COMPONENT,
+                    Check::HistoryReplica,
                     &format!("no member has {missing}"),
                     LOSS_WARNING_DURATION,
                 );
@@ -239,7 +227,7 @@ impl<M: Members> RepairTask<M> {
                 // Clear the warning about lost alerts.
                 self.cluster
                     .components()
-                    .warn(COMPONENT, "", Duration::ZERO);
+                    .warn(Check::HistoryReplica, "", Duration::ZERO);
             }
             (_, _) => {}
         }

@@ -46,14 +46,14 @@
 //!
 //! # Actors
 //!
-//! | Actor | Thread | Mailbox capacity | When full | Health component |
+//! | Actor | Thread | Mailbox capacity | When full | Health check |
 //! |---|---|---|---|---|
 //! | `BatcherActor` | Dedicated | 1,024 | The sender retries later | `batcher` |
 //! | `Dispatcher` | Main | 16 | The sender waits | `dispatcher` |
 //! | `ReceiverWorker` | Main | 4 | The redundant wakeup is dropped | `dispatcher` |
 //!
 //! The dispatch actors need only small mailboxes, because their work is queued in the replicated
-//! state. A component fails if its actor's thread is blocked for 15 seconds.
+//! state. A check fails if its actor's thread is blocked for 15 seconds.
 
 pub mod agents;
 pub mod app;

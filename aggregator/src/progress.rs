@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use actix::{Actor, AsyncContext as _, Context};
-use tiercel_health::Components;
+use tiercel_health::{Check, Components};
 
 pub(crate) const INTERVAL: Duration = Duration::from_secs(1);
 
@@ -14,14 +14,14 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(15);
 pub(crate) fn report<A: Actor<Context = Context<A>>>(
     ctx: &Context<A>,
     components: Components,
-    name: &'static str,
+    check: Check,
 ) {
     // Use a task with a weak address, because an actor timer would keep the actor alive after its
     // last address is dropped.
     let actor = ctx.address().downgrade();
     actix::spawn(async move {
         while actor.upgrade().is_some() {
-            components.record_progress(name, TIMEOUT);
+            components.record_progress(check, TIMEOUT);
             tokio::time::sleep(INTERVAL).await;
         }
     });

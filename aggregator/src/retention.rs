@@ -5,14 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig};
-use tiercel_health::State;
+use tiercel_health::Check;
 use tiercel_history::{History, Hold, Holds, SizePressure};
 use tiercel_raft::Cluster;
 use tiercel_state::{UnixMillis, rfc3339};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
-
-pub(crate) const COMPONENT: &str = "retention";
 
 /// Each update visits every incident while the state is locked.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(5);
@@ -34,7 +32,7 @@ pub fn start(
     config: CurrentConfig,
     stop: CancellationToken,
 ) {
-    cluster.components().add(COMPONENT);
+    cluster.components().add(Check::Retention);
 
     // Until the holds are set, the limits only determine file sizes and which gaps are reported.
     history.set_retention(config.get().retention);
@@ -53,12 +51,9 @@ pub fn start(
             let problem = describe_problem(&history.size_pressure(), now, is_degraded)
                 .filter(|_| !is_only_a_buffer(&config.get()));
             is_degraded = problem.is_some();
-            match problem {
-                Some(reason) => cluster
-                    .components()
-                    .set(COMPONENT, State::Degraded, &reason),
-                None => cluster.components().set(COMPONENT, State::Ok, ""),
-            }
+            cluster
+                .components()
+                .report_problem(Check::Retention, problem);
             sleep(UPDATE_INTERVAL).await;
 
             // A member that is behind keeps its limits and its time, so nothing more expires.

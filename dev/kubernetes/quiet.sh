@@ -61,8 +61,8 @@ run_ordinary_round() { # run_ordinary_round NUMBER
 warnings_are() {
   ship_audit_log || return
   ctl alerts list --priority warning --limit 1000 --output json >warnings.json || return
-  jq --raw-output --arg unavailable "$unavailable_component" '.rule as $rule | .output_fields
-    | select(."component.name" != $unavailable)
+  jq --raw-output --arg unavailable "$unavailable_check" '.rule as $rule | .output_fields
+    | select(."component.checks" != [$unavailable])
     | "\($rule): \(."ka.user.name" // ."origin.kind" // "workload") \(."ka.target.namespace" // ."k8s.ns.name")"
   ' warnings.json | sort | diff <(printf '%s\n' "$@" | sort) - || ! jq --raw-output .output warnings.json
 }
@@ -84,10 +84,10 @@ END
 }
 
 test_quiet() {
-  local namespace=tiercel-quiet round=0 deadline expected unavailable_component=
+  local namespace=tiercel-quiet round=0 deadline expected unavailable_check=
   if [ ! -e /proc/1/root/ ]; then
     skip "this machine hides init's root directory even from root, so name_service may be degraded"
-    unavailable_component=name_service
+    unavailable_check=name_service
   fi
 
   step 'report only the installation of the two privileged DaemonSets'

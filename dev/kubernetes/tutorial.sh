@@ -7,13 +7,14 @@ is_chat_healthy() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver lis
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
 
 # The node is the local machine. If even root can't access /proc/1/root, the agent can't query the
-# host's name service and correctly reports the `name_service` component as unhealthy.
-ignored_component=none
-[ -r /proc/1/root/ ] || ignored_component=name_service
+# host's name service and correctly reports the `name_service` check as unhealthy.
+ignored_check=none
+[ -r /proc/1/root/ ] || ignored_check=name_service
 
 is_agent_healthy() {
-  ctl agents list --output json | jq --exit-status --slurp --arg ignored $ignored_component \
-    'length == 1 and all(.state == "connected" and all(.components[]; .state == "ok" or .name == $ignored))'
+  ctl agents list --output json | jq --exit-status --slurp --arg ignored $ignored_check \
+    'length == 1 and all(.state == "connected"
+      and all(.components[]; .state == "ok" or (.reason | test("^\($ignored): [^;]*$"))))'
 }
 
 check_quiet() {
@@ -22,7 +23,7 @@ check_quiet() {
   ctl alerts list --output json --limit 1000 | jq --raw-output '"\(.rule): \(.output)"' >alerts
   grep -q 'Shell in the shop' alerts
   [ "$(grep -c '^Tiercel internal: receiver removed' alerts)" = 1 ]
-  ! grep -vE "^($expected_rules):|Agent node-1, $ignored_component: " alerts || {
+  ! grep -vE "^($expected_rules):|Agent node-1, metadata: [^;]*: $ignored_check: [^;]*\$" alerts || {
     echo 'found unexpected alerts (listed above)' >&2
     exit 1
   }

@@ -16,7 +16,6 @@ INTERNAL_PREFIX = "Tiercel internal: "
 # One login raises most of the alerts, so its incident can use up the quota for uploading journal
 # entries.
 OVER_QUOTA_SERIES = 'tiercel_agent_journal_entries_lost_total{reason="too_much_activity"}'
-RESTARTS_COMPONENT = "restarts"
 RESTART_RULES = {"monitoring gap", "signal sent to agent"}
 
 
@@ -214,7 +213,7 @@ def reports_missed_comparisons(alert):
     The attempts are a minute apart, so two separate restarts can cause this.
     """
     fields = alert["output_fields"]
-    return fields.get("component.name") == "history_replica" and (
+    return fields.get("component.checks") == ["history_replica"] and (
         fields["component.state"] == "ok"
         or "could not compare the history with all members" in alert["output"]
     )
@@ -228,7 +227,7 @@ def check_internal_alerts(soak):
     rules = (
         alert["rule"]
         for alert in alerts
-        if alert["output_fields"].get("component.name") != RESTARTS_COMPONENT
+        if alert["output_fields"].get("component.checks") != ["restarts"]
     )
     internal = Counter(
         rule.removeprefix(INTERNAL_PREFIX) for rule in rules if rule.startswith(INTERNAL_PREFIX)
@@ -239,6 +238,10 @@ def check_internal_alerts(soak):
     return ", ".join(f"{count} {rule}" for rule, count in internal.most_common())
 
 
+def reports_only_restarts(component, reason):
+    return component == "crashes" and "panics: " not in reason
+
+
 def check_health(soak):
     for member in soak.members:
         check_equal(
@@ -247,7 +250,7 @@ def check_health(soak):
         warnings = member.lab.api("cluster/doctor")["warnings"]
         check_empty(
             f"warnings on {member.name}",
-            [text for text in warnings if text.split()[0] != RESTARTS_COMPONENT],
+            [text for text in warnings if not reports_only_restarts(text.split()[0], text)],
         )
 
     agents = soak.lab.api("agents")["agents"]
@@ -256,9 +259,9 @@ def check_health(soak):
     )
     for agent in agents:
         unhealthy = [
-            str(component)
-            for component in agent["components"]
-            if component["name"] != RESTARTS_COMPONENT
+            str(part)
+            for part in agent["components"]
+            if not reports_only_restarts(part["name"], part["reason"])
         ]
         check_empty(f"unhealthy components on {agent['name']}", unhealthy)
     return "apart from the test's kills, doctor is clean on each member, and the agents are healthy"

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use tiercel_agent_enrich::OnDemandState;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::metrics::gauge_with;
 use tiercel_detection::indicators::{IndicatorList, IndicatorListBuilder, Indicators};
 use tracing::{info, warn};
@@ -128,7 +128,7 @@ impl IndicatorFiles {
         for problem in &problems {
             warn!("{problem}");
         }
-        report_problem("indicators", problems.first().map(ToString::to_string));
+        report_problem(Check::Indicators, problems.first().map(ToString::to_string));
     }
 
     /// Reads new and modified files. Returns whether anything changed.

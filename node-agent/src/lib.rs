@@ -44,11 +44,11 @@
 //!
 //! Each actor runs on its own thread.
 //!
-//! | Actor | Mailbox capacity | Health component |
+//! | Actor | Mailbox capacity | Health check |
 //! |---|---|---|
 //! | `CaptureActor` | 16 control messages | `capture_loop` |
 //! | `DetectActor` | 16 event batches | `detect` |
-//! | `SelfProtectionActor` | 16 control messages | `self_protection` |
+//! | `SelfProtectionActor` | 16 control messages | `self_protection_loop` |
 //!
 //! If a control message doesn't fit, its sender waits or retries. While the `DetectActor` mailbox
 //! is full, capture buffers up to 32,768 critical events, and the kernel drops and counts any

@@ -277,6 +277,6 @@ fn agent_that_keeps_restarting_is_reported() {
         agent.restart().unwrap();
     }
 
-    lab.expect(doctor, &["restarts of 1 agent, including web-1: crashed"]);
+    lab.expect(doctor, &["crashes of 1 agent, including web-1: crashed"]);
     lab.expect(chat, &["agent web-1", "crashed or was killed 3 times"]);
 }

@@ -394,7 +394,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
     )
     .unwrap();
 
-    // Succeeds if the webhook received a notification that mentions both the component `name` and
+    // Succeeds if the webhook received a notification that mentions both the check `name` and
     // `rule`.
     let check_notified = |name: &str, rule: &str| {
         let is_match =
@@ -408,19 +408,20 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         Ok(())
     };
 
-    // Threads to pause on the leader, and the components they run. Linux truncates thread names.
-    for (thread, name) in [
-        ("actix-rt|system", "batcher"),
-        ("tiercel-aggrega", "dispatcher"),
-        ("history-writer", "history"),
-        ("parser", "parser"),
+    // Threads to pause on the leader, the checks they run and their components. Linux truncates
+    // thread names.
+    for (thread, check, name) in [
+        ("actix-rt|system", "batcher", "pipeline"),
+        ("tiercel-aggrega", "dispatcher", "pipeline"),
+        ("history-writer", "history", "history"),
+        ("parser", "parser", "parser"),
     ] {
         let stuck = cluster.wait_for_leader(TIMEOUT).unwrap();
         let pause_guard = cluster.member(stuck).daemon().pause_thread(thread).unwrap();
 
         // Every stuck thread is reported and fails the readiness check. A stuck batcher or
         // dispatcher also makes the leader step down.
-        let is_fatal = matches!(name, "batcher" | "dispatcher");
+        let is_fatal = name == "pipeline";
         // Another member reports the fault, and the webhook is notified.
         let check_reported = || {
             let other = (stuck + 1) % 3;
@@ -437,7 +438,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
                 !is_fatal || cluster.leader().is_some_and(|leader| leader != stuck),
                 "the stuck member is still the leader"
             );
-            check_notified(name, "component failed")
+            check_notified(check, "component failed")
         };
         wait_for_success(name, TIMEOUT, check_reported).unwrap();
         assert!(cluster.get(stuck, "/readyz").is_err(), "{name}");
@@ -448,7 +449,7 @@ fn stuck_thread_is_reported_and_leader_steps_down() {
         drop(pause_guard);
         let check_recovered = || {
             check_component(&cluster, stuck, name, "ok", "")
-                .and_then(|()| check_notified(name, "component recovered"))
+                .and_then(|()| check_notified(check, "component recovered"))
         };
         wait_for_success(name, TIMEOUT, check_recovered).unwrap();
     }

@@ -7,6 +7,7 @@ use prost::Message as _;
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::{Alert, Fingerprint, SpreadKey, Tactics};
 use tiercel_config::{Document, Section};
+use tiercel_health::{Check, CheckResult};
 use tiercel_history::{History, Retention};
 use tiercel_notify::Receivers;
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};
@@ -101,15 +102,15 @@ impl FakeCluster {
 }
 
 impl FakeCluster {
-    /// Adds a failed component.
-    pub fn fail_component(&self, name: &str, reason: &str) {
-        let component = tiercel_health::Component {
-            name: name.to_owned(),
+    /// Adds a failed check.
+    pub fn fail_check(&self, check: Check, reason: &str) {
+        let result = CheckResult {
+            id: check.into(),
             state: tiercel_health::State::Failed,
             reason: reason.to_owned(),
             since_ms: NOW.0,
         };
-        self.health.lock().unwrap().components.push(component);
+        self.health.lock().unwrap().checks.push(result);
     }
 }
 
@@ -286,10 +287,7 @@ pub fn health() -> Health {
             failure: None,
         }),
         peers: std::collections::BTreeMap::new(),
-        components: vec![tiercel_health::Component {
-            name: "config".to_owned(),
-            ..Default::default()
-        }],
+        checks: vec![CheckResult::healthy(Check::Config.into(), 0)],
     }
 }
 
@@ -371,6 +369,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 incident_group: identity.incident_group,
                 tactics: Tactics::default(),
                 is_recovery: false,
+                outage: None,
                 time_nanos: alert.time.0,
                 fingerprint: Fingerprint(0xfeed),
                 spread_key: SpreadKey(0xfeed),

@@ -1,13 +1,10 @@
 //! Reports configuration problems as a health component.
 
-use tiercel_health::State;
+use tiercel_health::{Check, State};
 use tiercel_raft::Cluster;
 use tiercel_state::ConfigOwner;
 
 use crate::{ConfigStatus, CurrentConfig};
-
-/// The name of this component in health reports.
-pub const COMPONENT: &str = "config";
 
 pub const IGNORED_FILE_WARNING: &str = "`cluster.config_file` is ignored because the API owns the shared configuration; remove the \
      setting, or run `tiercelctl config owner file`";
@@ -32,7 +29,7 @@ pub(crate) fn report_health(cluster: &Cluster, current: &CurrentConfig) {
             )
         }
     };
-    cluster.components().set(COMPONENT, state, &reason);
+    cluster.components().set(Check::Config, state, &reason);
 }
 
 /// Describes the most important configuration problem, if any.

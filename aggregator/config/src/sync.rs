@@ -13,8 +13,8 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
+pub use crate::health::IGNORED_FILE_WARNING;
 use crate::health::report_health;
-pub use crate::health::{COMPONENT, IGNORED_FILE_WARNING};
 use crate::watcher::{FileWatcher, POLL_INTERVAL, RETRY_INTERVAL};
 use crate::{Config, CurrentConfig, SecretFiles, shared_cache};
 

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use tiercel_config::{ConfigErrors, Document, KeyHashes, environment};
+use tiercel_health::Check;
 use tiercel_raft::Cluster;
 use tiercel_state::{Author, AuthorKind, ConfigOwner, ConfigSource, NewConfig, UserAction};
 use tokio::signal::unix::Signal;
@@ -12,7 +13,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval, sleep};
 use tracing::{debug, error, warn};
 
-use crate::health::{COMPONENT, report_health};
+use crate::health::report_health;
 use crate::{Config, CurrentConfig, SharedConfig, last_valid};
 
 /// How often to poll the files and retry unusable settings.
@@ -82,7 +83,7 @@ impl FileWatcher {
         loop {
             self.cluster
                 .components()
-                .record_progress(COMPONENT, PROGRESS_TIMEOUT);
+                .record_progress(Check::Config, PROGRESS_TIMEOUT);
             let must_retry = !self.submit().await;
             report_health(&self.cluster, &self.current);
 

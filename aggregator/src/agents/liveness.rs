@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
-use tiercel_health::Component;
+use tiercel_health::CheckResult;
 use tiercel_state::{
     Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, Presence,
     StopCause, UnixMillis,
@@ -70,7 +70,7 @@ struct Rejections {
     first_at: Instant,
     last_at: Instant,
     /// The health status to report for the agent, which includes the latest rejection reason.
-    component: Component,
+    check: CheckResult,
 }
 
 /// The last heartbeat that this leader received from an agent.
@@ -104,12 +104,12 @@ impl LivenessTracker {
             let age = Duration::from_millis(heartbeat.age_ms);
             let at = now.checked_sub(age).unwrap_or(now);
 
-            if let Presence::Rejected(component) = heartbeat.presence {
+            if let Presence::Rejected(check) = heartbeat.presence {
                 let earlier = self.rejections.get(&heartbeat.agent);
                 let rejections = Rejections {
                     first_at: earlier.map_or(at, |earlier| earlier.first_at),
                     last_at: at,
-                    component,
+                    check,
                 };
                 self.rejections.insert(heartbeat.agent, rejections);
                 continue;
@@ -276,8 +276,8 @@ impl LivenessTracker {
             updates.push(AgentUpdate {
                 agent: name.clone(),
                 last_heartbeat_at: now.cluster,
-                change: AgentChange::Rejected(rejections.component.clone()),
-                alert: alerts.rejection_alert(name, &rejections.component.reason, now.cluster),
+                change: AgentChange::Rejected(rejections.check.clone()),
+                alert: alerts.rejection_alert(name, &rejections.check.reason, now.cluster),
             });
         }
         updates
@@ -550,8 +550,8 @@ mod tests {
     fn repeated_rejections_are_reported_once() {
         let mut fixture = Fixture::new();
         let mut changes = Vec::new();
-        let reason = Component {
-            name: "certificate".to_owned(),
+        let reason = CheckResult {
+            id: tiercel_health::Check::Certificate.into(),
             state: tiercel_health::State::Failed,
             reason: "certificate has expired".to_owned(),
             since_ms: 0,
@@ -671,8 +671,8 @@ mod tests {
     fn revoked_agent_that_enrolls_again_is_expected_to_connect() {
         let mut fixture = Fixture::new();
         let agents = ["web-1", "web-2"];
-        let reason = Component {
-            name: "revocation".to_owned(),
+        let reason = CheckResult {
+            id: tiercel_health::Check::Revocation.into(),
             state: tiercel_health::State::Failed,
             reason: "certificate was revoked".to_owned(),
             since_ms: 0,

@@ -11,7 +11,7 @@ use tiercel_api::{
     AgentCa, Api, Authenticator, ClusterKeys, FirstUser, StreamPermits, add_first_user,
     preload_agent_token,
 };
-use tiercel_health::{RESTARTS_COMPONENT, RestartLog, State};
+use tiercel_health::{Check, RestartLog, State};
 use tiercel_history::{History, Replica};
 use tiercel_raft::{Cluster, ClusterConfig, Member, PeerHandlers, SnapshotTriggers};
 use tiercel_tls::{Credentials, HttpsFiles};
@@ -199,7 +199,7 @@ impl Core {
                  directory is unwritable ({error}); fix it and restart"
             );
             let components = cluster.components();
-            components.set(RESTARTS_COMPONENT, State::Degraded, &reason);
+            components.set(Check::Restarts, State::Degraded, &reason);
             CrashGuard::default()
         });
 

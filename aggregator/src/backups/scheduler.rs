@@ -9,7 +9,7 @@ use anyhow::Context as _;
 use humantime::format_duration;
 use tiercel_aggregator_config::{BackupSchedule, CurrentConfig, Directories};
 use tiercel_api::{BackupFile, ClusterKeys};
-use tiercel_health::{Components, LOSS_WARNING_DURATION, State};
+use tiercel_health::{Check, Components, LOSS_WARNING_DURATION, State};
 use tiercel_history::{CopySummary, History};
 use tiercel_raft::{BackupFailure, BackupRecord, Cluster, wall_clock};
 use tiercel_state::{ConfigVersion, TimeJump, UnixMillis, rfc3339};
@@ -39,8 +39,6 @@ const PROGRESS_TIMEOUT: Duration = Duration::from_mins(5);
 
 /// How long to warn after backups are turned off. Long enough for every on-call shift to see it.
 const DISABLED_WARNING_DURATION: Duration = Duration::from_hours(24);
-
-const COMPONENT: &str = "backups";
 
 /// Writes scheduled backups until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(
@@ -81,8 +79,8 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
     let active_version = config.status().version;
     if config.get().source.key_hashes.is_set("backup.directory") {
         let reason = "this member cannot use `backup.directory`; see its `config` component";
-        components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
-        return components.set(COMPONENT, State::Failed, reason);
+        components.record_progress(Check::Backups, PROGRESS_TIMEOUT);
+        return components.set(Check::Backups, State::Failed, reason);
     }
 
     // `backup.directory` isn't set, so the last version that changed it removed it.
@@ -103,7 +101,7 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
         number, at, author, ..
     }) = last_change
     else {
-        return components.retain(|component| component.name != COMPONENT);
+        return components.retain(|id| !id.is(Check::Backups));
     };
 
     let is_recent = cluster.now() < at.plus(DISABLED_WARNING_DURATION);
@@ -117,8 +115,8 @@ fn report_disabled(cluster: &Cluster, config: &CurrentConfig) {
          {number}",
         rfc3339(at)
     );
-    components.set(COMPONENT, state, &reason);
-    components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
+    components.set(Check::Backups, state, &reason);
+    components.record_progress(Check::Backups, PROGRESS_TIMEOUT);
 }
 
 struct BackupScheduler {
@@ -186,10 +184,12 @@ impl BackupScheduler {
             (None, _) => (State::Ok, String::new()),
         };
 
-        self.cluster.components().set(COMPONENT, state, &reason);
         self.cluster
             .components()
-            .record_progress(COMPONENT, PROGRESS_TIMEOUT);
+            .set(Check::Backups, state, &reason);
+        self.cluster
+            .components()
+            .record_progress(Check::Backups, PROGRESS_TIMEOUT);
         self.cluster.set_backup_record(Some(self.record.clone()));
     }
 
@@ -285,7 +285,7 @@ fn seal(
     if let Some(reason) = &backup.missing_secrets {
         cluster
             .components()
-            .warn(COMPONENT, reason, LOSS_WARNING_DURATION);
+            .warn(Check::Backups, reason, LOSS_WARNING_DURATION);
     }
     Ok(backup.bytes)
 }
@@ -305,7 +305,7 @@ fn back_up_history(
     history: &History,
     components: &Components,
 ) -> anyhow::Result<()> {
-    let progress = || components.record_progress(COMPONENT, PROGRESS_TIMEOUT);
+    let progress = || components.record_progress(Check::Backups, PROGRESS_TIMEOUT);
     let CopySummary { alerts, missing } =
         storage::write_history(directory, at, writer, history, progress)?;
     info!(alerts, "history backed up");
@@ -313,7 +313,7 @@ fn back_up_history(
     if let Some(missing) = missing {
         warn!(missing, "history backup is missing alerts");
         let reason = format!("the history backup is missing {missing}");
-        components.warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
+        components.warn(Check::Backups, &reason, LOSS_WARNING_DURATION);
     }
     Ok(())
 }

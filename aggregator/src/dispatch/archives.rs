@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_alert::Text;
-use tiercel_health::{LOSS_WARNING_DURATION, State};
+use tiercel_health::{CheckId, LOSS_WARNING_DURATION, State};
 use tiercel_history::{ArchivePage, Members, Replica};
 use tiercel_notify::{Batching, RejectedAlert};
 use tiercel_proto::AlertId;
@@ -96,7 +96,7 @@ pub fn start<M: Members + Clone + 'static>(
                         name: name.into(),
                         feed,
                         cursor_name: feed.cursor_name(name),
-                        health_component: feed.component_name(name),
+                        health_check: feed.health_check(name),
                         added_at: relay.cluster.now(),
                         relay: relay.clone(),
                         cluster: relay.cluster.clone(),
@@ -136,7 +136,7 @@ struct ArchiveWorker<M> {
     name: Text,
     feed: Feed,
     cursor_name: Text,
-    health_component: String,
+    health_check: CheckId,
     /// When this member first saw the archive in its configuration.
     added_at: UnixMillis,
     relay: Relay,
@@ -171,7 +171,7 @@ impl<M: Members> ArchiveWorker<M> {
         if self.feed == Feed::Activity {
             self.cluster
                 .components()
-                .retain(|component| component.name != self.health_component);
+                .retain(|id| *id != self.health_check);
         }
     }
 
@@ -204,7 +204,7 @@ impl<M: Members> ArchiveWorker<M> {
             // Only a delivery clears the failure, so there must be something to deliver.
             if progress.is_some_and(|progress| progress.lag(accepted) > 0) {
                 let components = self.cluster.components();
-                components.set(&self.health_component, State::Failed, UNUSABLE_ERROR);
+                components.set(self.health_check.clone(), State::Failed, UNUSABLE_ERROR);
             }
             return Ok(RETRY_DELAY_MIN);
         };
@@ -293,7 +293,7 @@ impl<M: Members> ArchiveWorker<M> {
 
         let components = self.cluster.components();
         if let Some(warning) = outcome.warning {
-            components.warn(&self.health_component, &warning, LOSS_WARNING_DURATION);
+            components.warn(self.health_check.clone(), &warning, LOSS_WARNING_DURATION);
         }
 
         let sent = alerts.len() as u64;
@@ -302,7 +302,7 @@ impl<M: Members> ArchiveWorker<M> {
                 Feed::Alerts => "skipped alerts that are missing from every member's history",
                 Feed::Activity => "skipped activity that is missing from every member's history",
             };
-            components.warn(&self.health_component, reason, LOSS_WARNING_DURATION);
+            components.warn(self.health_check.clone(), reason, LOSS_WARNING_DURATION);
         }
 
         let rejected: Vec<AlertId> = dead_letters
@@ -408,7 +408,7 @@ impl<M: Members> ArchiveWorker<M> {
         );
         self.cluster
             .components()
-            .set(&self.health_component, State::Failed, &error);
+            .set(self.health_check.clone(), State::Failed, &error);
 
         self.circuit_breaker
             .record_failure(retry_after, Instant::now(), &mut rand::rng());
@@ -427,7 +427,7 @@ impl<M: Members> ArchiveWorker<M> {
         self.circuit_breaker.record_success();
         self.cluster
             .components()
-            .set(&self.health_component, State::Ok, "");
+            .set(self.health_check.clone(), State::Ok, "");
 
         for RejectedAlert {
             alert_id,
@@ -444,9 +444,11 @@ impl<M: Members> ArchiveWorker<M> {
                 }
                 Feed::Activity => format!("skipped activity that the archive rejected: {summary}"),
             };
-            self.cluster
-                .components()
-                .warn(&self.health_component, &reason, LOSS_WARNING_DURATION);
+            self.cluster.components().warn(
+                self.health_check.clone(),
+                &reason,
+                LOSS_WARNING_DURATION,
+            );
         }
     }
 }

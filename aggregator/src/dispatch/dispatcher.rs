@@ -8,6 +8,7 @@ use actix::prelude::*;
 use futures::StreamExt as _;
 use futures::future::join_all;
 use tiercel_alert::Text;
+use tiercel_health::Check;
 use tiercel_raft::{Leadership, ProposeError};
 use tiercel_state::{Author, AuthorKind, Command, NotificationId, Owner, UserAction};
 use tokio::sync::oneshot;
@@ -192,7 +193,7 @@ impl Actor for Dispatcher {
         progress::report(
             ctx,
             self.claim_store.cluster.components().clone(),
-            "dispatcher",
+            Check::Dispatcher,
         );
     }
 }

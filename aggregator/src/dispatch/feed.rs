@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
-use tiercel_health::Component;
+use tiercel_health::{Check, CheckId};
 use tiercel_notify::{Archive, Receivers};
 
 /// What a worker sends to its archive.
@@ -27,14 +27,14 @@ impl Feed {
     pub(super) fn cursor_name(self, receiver: &str) -> Text {
         match self {
             Self::Alerts => receiver.into(),
-            Self::Activity => self.component_name(receiver).into(),
+            Self::Activity => format!("activity_archive/{receiver}").into(),
         }
     }
 
-    pub(super) fn component_name(self, receiver: &str) -> String {
+    pub(super) fn health_check(self, receiver: &str) -> CheckId {
         match self {
-            Self::Alerts => Component::name_for_receiver(receiver),
-            Self::Activity => format!("activity_archive/{receiver}"),
+            Self::Alerts => Check::Receiver.of(receiver),
+            Self::Activity => Check::ActivityArchive.of(receiver),
         }
     }
 }

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use tiercel_alert::Text;
-use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
+use tiercel_health::{Check, LOSS_WARNING_DURATION, State};
 use tiercel_state::{
     AttemptResult, Completion, FailureReason, Notification, NotificationEvent, NotificationId,
     Owner, UnixMillis,
@@ -258,9 +258,9 @@ impl ReceiverWorker {
 
         async move {
             let Some(settings) = relay.settings(&receiver, Feed::Alerts).await else {
-                let component = Component::name_for_receiver(&receiver);
+                let check = Check::Receiver.of(&receiver);
                 let components = relay.cluster.components();
-                components.set(&component, State::Failed, UNUSABLE_ERROR);
+                components.set(check, State::Failed, UNUSABLE_ERROR);
                 tokio::time::sleep(UNUSABLE_RETRY_DELAY).await;
                 return Vec::new();
             };
@@ -365,7 +365,7 @@ impl ReceiverWorker {
         }
 
         let receiver = &*self.receiver;
-        let component = Component::name_for_receiver(receiver);
+        let check = Check::Receiver.of(receiver);
         let components = self.claim_store.cluster.components();
         let now = self.claim_store.now();
 
@@ -387,7 +387,7 @@ impl ReceiverWorker {
             )
         } else {
             warn!(receiver, %id, attempt, %error, "failed to deliver notification, retrying");
-            components.set(&component, State::Failed, &error);
+            components.set(check, State::Failed, &error);
             let wait = retry_after
                 .unwrap_or_default()
                 .max(backoff_delay(attempt, random));
@@ -403,7 +403,7 @@ impl ReceiverWorker {
         self.rejections.remove(id);
         let command = format!("tiercelctl dead-letters resend --receiver {receiver}");
         components.set(
-            &component,
+            check,
             State::Failed,
             &format!("{error}; once this is fixed, run `{command}`"),
         );
@@ -413,15 +413,15 @@ impl ReceiverWorker {
     /// Marks the receiver as available after it accepts a notification.
     fn record_success(&mut self, id: NotificationId, attempt: u32, warning: Option<String>) {
         let receiver = &*self.receiver;
-        let component = Component::name_for_receiver(receiver);
+        let check = Check::Receiver.of(receiver);
         let components = self.claim_store.cluster.components();
         if self.circuit_breaker.is_open() {
             info!(receiver, "receiver is available again");
         }
-        components.set(&component, State::Ok, "");
+        components.set(check.clone(), State::Ok, "");
 
         if let Some(warning) = warning {
-            components.warn(&component, &warning, LOSS_WARNING_DURATION);
+            components.warn(check, &warning, LOSS_WARNING_DURATION);
         }
 
         self.circuit_breaker.record_success();

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_aggregator_config::CurrentConfig;
 use tiercel_alert::Text;
 use tiercel_api::{TestNotification, TestReceiver};
-use tiercel_health::State;
+use tiercel_health::{Check, State};
 use tiercel_proto::AlertId;
 use tiercel_raft::{Cluster, Member, MemberId};
 use tiercel_rest::MemberTest;
@@ -28,8 +28,6 @@ use super::crash_guard::CrashGuard;
 use super::failover::{Contact, Failover};
 use super::feed::Feed;
 use super::removed_receivers::{self, RemovedReceivers};
-
-const EGRESS_COMPONENT: &str = "egress";
 
 /// The error for a receiver that is unavailable on every member.
 pub(super) const UNUSABLE_ERROR: &str =
@@ -363,7 +361,7 @@ impl Relay {
 
         let components = self.cluster.components();
         if blocked.is_empty() {
-            return components.set(EGRESS_COMPONENT, State::Ok, "");
+            return components.set(Check::Egress, State::Ok, "");
         }
         let reason = format!(
             "{} cannot reach {}, so other members deliver for it; run `tiercelctl receiver test \
@@ -371,7 +369,7 @@ impl Relay {
             self.cluster.name(),
             Vec::from_iter(blocked).join(", ")
         );
-        components.set(EGRESS_COMPONENT, State::Degraded, &reason);
+        components.set(Check::Egress, State::Degraded, &reason);
     }
 
     fn members(&self) -> Vec<MemberId> {

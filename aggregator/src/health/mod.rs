@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use metrics::counter;
-use tiercel_health::{Component, LOSS_WARNING_DURATION, State};
+use tiercel_health::{Check, CheckId, Component, LOSS_WARNING_DURATION, OnFailure, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_state::{
@@ -20,7 +20,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use self::alerts::{Outages, Owner, Presence};
-use crate::ingest::{Parser, REVOCATION_COMPONENT};
+use crate::ingest::Parser;
 
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -31,11 +31,6 @@ const HISTORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A leader steps down after a component has been in a fatal state for this many rounds. One round
 /// isn't enough, because actors briefly look stuck after the whole process is paused.
 const FATAL_ROUNDS_MAX: u32 = 5;
-
-const AGENTS_COMPONENT: &str = "agents";
-const HISTORY_COMPONENT: &str = "history";
-const INCIDENTS_COMPONENT: &str = "incidents";
-const REMOVED_RECEIVERS_COMPONENT: &str = "removed_receivers";
 
 /// Maximum number of senders to list in a warning.
 const SENDERS_LISTED_MAX: usize = 3;
@@ -101,11 +96,9 @@ impl Monitor {
             .custom_data
             .take_warning()
         {
-            self.cluster.components().warn(
-                tiercel_aggregator_config::sync::COMPONENT,
-                &warning,
-                LOSS_WARNING_DURATION,
-            );
+            self.cluster
+                .components()
+                .warn(Check::Config, &warning, LOSS_WARNING_DURATION);
         }
         self.update_receivers(&health);
         self.warn_about_dead_letters();
@@ -120,10 +113,10 @@ impl Monitor {
     fn track_outages(&mut self, health: &Health) {
         let now = self.cluster.now();
         let status = self.cluster.status();
-        let member_components = health
-            .all_components(status.member_id)
-            .into_iter()
-            .map(|(member_id, component)| (Owner::Member(member_id), component.clone()));
+        let by_member = health.all_checks(status.member_id).into_iter();
+        let member_checks = by_member.flat_map(|(member_id, checks)| {
+            std::iter::repeat(Owner::Member(member_id)).zip(checks.into_iter().cloned())
+        });
 
         // A removed member counts as reporting no problems, which resolves its incidents.
         let is_silent = |id| {
@@ -145,8 +138,8 @@ impl Monitor {
                     None => Presence::Removed,
                 },
             };
-            let components = member_components.chain(alerts::agent_components(state.agents()));
-            self.outages.update(components, presence, now);
+            let checks = member_checks.chain(alerts::agent_checks(state.agents()));
+            self.outages.update(checks, presence, now);
         });
     }
 
@@ -173,7 +166,8 @@ impl Monitor {
     /// Steps down if a fatal problem persists. A broken leader can't send any notifications, even
     /// about its own failure.
     async fn resign_if_stuck(&mut self, health: &Health) {
-        self.fatal_rounds = if health.components.iter().any(Component::is_fatal) {
+        let is_fatal = |component: &Component| component.causes(OnFailure::StepDown);
+        self.fatal_rounds = if health.components().iter().any(is_fatal) {
             self.fatal_rounds + 1
         } else {
             0
@@ -200,13 +194,13 @@ impl Monitor {
 
         let components = self.cluster.components();
         if offline + rejected == 0 {
-            return components.set(AGENTS_COMPONENT, State::Ok, "");
+            return components.set(Check::Agents, State::Ok, "");
         }
         let reason = format!(
             "{offline} offline and {rejected} rejected; list them with `tiercelctl agents list`, \
              and remove decommissioned agents with `tiercelctl agents remove`"
         );
-        components.set(AGENTS_COMPONENT, State::Degraded, &reason);
+        components.set(Check::Agents, State::Degraded, &reason);
     }
 
     fn update_history(&mut self) {
@@ -214,11 +208,11 @@ impl Monitor {
         let components = self.cluster.components();
         if self.history_progress_at != stats.progress_at {
             self.history_progress_at = stats.progress_at;
-            components.record_progress(HISTORY_COMPONENT, HISTORY_TIMEOUT);
+            components.record_progress(Check::History, HISTORY_TIMEOUT);
         }
         match stats.write_error {
-            Some(error) => components.set(HISTORY_COMPONENT, State::Failed, &error),
-            None => components.set(HISTORY_COMPONENT, State::Ok, ""),
+            Some(error) => components.set(Check::History, State::Failed, &error),
+            None => components.set(Check::History, State::Ok, ""),
         }
     }
 
@@ -233,29 +227,25 @@ impl Monitor {
         let leader = self.cluster.status().leader;
         let leader_info =
             leader.and_then(|leader| health.peers.get(&leader)?.response.as_ref().ok());
-        let leader_components = leader_info.iter().flat_map(|info| &info.components);
-        for component in leader_components.filter(|component| component.receiver().is_some()) {
-            if component.state == State::Degraded {
+        let leader_checks = leader_info.iter().flat_map(|info| &info.checks);
+        for check in leader_checks.filter(|check| check.id.is(Check::Receiver)) {
+            if check.state == State::Degraded {
                 // This is a temporary warning, which must still expire after a failover.
-                components.set(&component.name, State::Ok, "");
-                components.warn(&component.name, &component.reason, ROUND_INTERVAL * 10);
+                components.set(check.id.clone(), State::Ok, "");
+                components.warn(check.id.clone(), &check.reason, ROUND_INTERVAL * 10);
             } else {
-                components.overwrite(component.clone());
+                components.overwrite(check.clone());
             }
         }
 
-        components.retain(|component| {
-            component
-                .receiver()
-                .is_none_or(|name| receivers.contains(name))
-        });
+        components.retain(|id| !id.is(Check::Receiver) || receivers.contains(&id.subject));
 
         let is_leader = self.cluster.ensure_leader().is_ok();
         for receiver in receivers.names() {
-            let name = Component::name_for_receiver(receiver);
-            components.add(&name);
+            let check = Check::Receiver.of(receiver);
+            components.add(check.clone());
             if is_leader && receivers.is_unavailable(receiver) {
-                components.warn(&name, UNAVAILABLE_RECEIVER_REASON, ROUND_INTERVAL * 5);
+                components.warn(check, UNAVAILABLE_RECEIVER_REASON, ROUND_INTERVAL * 5);
             }
         }
     }
@@ -275,10 +265,10 @@ impl Monitor {
 
         // Each round renews the warning, so it expires five rounds after the dead letters are gone.
         for receiver in recent {
-            let (component, reason) = dead_letter_warning(&receiver, receivers.contains(&receiver));
+            let (check, reason) = dead_letter_warning(&receiver, receivers.contains(&receiver));
             self.cluster
                 .components()
-                .warn(&component, &reason, ROUND_INTERVAL * 5);
+                .warn(check, &reason, ROUND_INTERVAL * 5);
         }
     }
 
@@ -293,7 +283,7 @@ impl Monitor {
         if let Some(reason) = self.cluster.read(|state| quota_warning(state, now)) {
             self.cluster
                 .components()
-                .warn(INCIDENTS_COMPONENT, &reason, ROUND_INTERVAL * 5);
+                .warn(Check::Incidents, &reason, ROUND_INTERVAL * 5);
         }
     }
 
@@ -306,7 +296,11 @@ impl Monitor {
             .outages
             .alerts(now)
             .into_iter()
-            .filter_map(|alert| self.parser.parse_alert(&alert, Sender::cluster()).ok())
+            .filter_map(|(alert, outage)| {
+                let mut stored = self.parser.parse_alert(&alert, Sender::cluster()).ok()?;
+                stored.outage = Some(Box::new(outage));
+                Some(stored)
+            })
             .map(Item::Alert)
             .collect();
         if items.is_empty() {
@@ -334,19 +328,19 @@ impl Monitor {
 /// heartbeat. Older revocations are ignored, because they remain in the state after the agent
 /// re-enrolls.
 fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
-    let mut components = agent.report.components.iter();
+    let mut checks = agent.report.checks.iter();
     let revocation = state.revocations().get(Role::Agent, name);
 
-    components.any(|component| component.name == REVOCATION_COMPONENT)
+    checks.any(|check| check.id.is(Check::Revocation))
         || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
 }
 
-/// Returns the component that reports a receiver's dead letters, and its reason.
-fn dead_letter_warning(receiver: &str, is_configured: bool) -> (String, String) {
+/// Returns the check that reports a receiver's dead letters, and its reason.
+fn dead_letter_warning(receiver: &str, is_configured: bool) -> (CheckId, String) {
     let command = |verb| format!("`tiercelctl dead-letters {verb} --receiver {receiver}`");
     if is_configured {
         let reason = format!("has dead letters; resend them with {}", command("resend"));
-        return (Component::name_for_receiver(receiver), reason);
+        return (Check::Receiver.of(receiver), reason);
     }
 
     let reason = format!(
@@ -355,7 +349,7 @@ fn dead_letter_warning(receiver: &str, is_configured: bool) -> (String, String) 
         command("list"),
         command("discard")
     );
-    (REMOVED_RECEIVERS_COMPONENT.to_owned(), reason)
+    (Check::RemovedReceivers.into(), reason)
 }
 
 /// Returns a warning if any senders are over their finding quota, or if incidents recently expired

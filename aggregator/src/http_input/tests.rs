@@ -588,7 +588,9 @@ async fn health_and_test_endpoints_match_falcosidekick() {
     );
 
     // Without a leader, the member is healthy but not ready.
-    server.cluster.fail_component("commits", "no leader");
+    server
+        .cluster
+        .fail_check(tiercel_health::Check::Commits, "no leader");
     let (status, text) = server.get("/readyz").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(text.contains("no leader"), "{text}");

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use actix::prelude::*;
 use futures::FutureExt as _;
+use tiercel_health::Check;
 use tiercel_history::History;
 use tiercel_raft::ProposeError;
 use tiercel_state::Batch;
@@ -134,7 +135,11 @@ impl Actor for BatcherActor {
 
     fn started(&mut self, ctx: &mut Self::Context) {
         ctx.set_mailbox_capacity(MAILBOX_MESSAGES_MAX);
-        progress::report(ctx, self.proposer.cluster.components().clone(), "batcher");
+        progress::report(
+            ctx,
+            self.proposer.cluster.components().clone(),
+            Check::Batcher,
+        );
     }
 
     /// Stops this actor's dedicated thread.

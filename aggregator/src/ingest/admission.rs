@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use tiercel_api::AgentCa;
-use tiercel_health::{Component, State};
+use tiercel_health::{Check, CheckResult, State};
 use tiercel_raft::Cluster;
 use tiercel_state::{AgentReport, HeartbeatReport, Presence, UnixMillis, rfc3339};
 use tiercel_tls::Peer;
@@ -13,9 +13,6 @@ use tonic::Status;
 use tracing::warn;
 
 use super::submit::AlertSubmitter;
-
-/// The component that's reported as failed when an agent's certificate is revoked.
-pub(crate) const REVOCATION_COMPONENT: &str = "revocation";
 
 const REJOIN_HINT: &str = AgentCa::JOIN_HINT;
 
@@ -88,12 +85,12 @@ impl Rejection {
             return self.into();
         }
 
-        let name = match self {
-            Self::Revoked => REVOCATION_COMPONENT,
-            Self::Expired(_) | Self::Unrenewable(..) => "certificate",
+        let check = match self {
+            Self::Revoked => Check::Revocation,
+            Self::Expired(_) | Self::Unrenewable(..) => Check::Certificate,
         };
-        let component = Component {
-            name: name.to_owned(),
+        let result = CheckResult {
+            id: check.into(),
             state: State::Failed,
             reason,
             since_ms: submitter.cluster.now().0,
@@ -102,7 +99,7 @@ impl Rejection {
             agent: agent.into(),
             age_ms: 0,
             report: AgentReport::default(),
-            presence: Presence::Rejected(component),
+            presence: Presence::Rejected(result),
             address: None,
         };
         submitter

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use metrics::{Counter, counter};
 use parking_lot::Mutex;
 use tiercel_alert::Text;
-use tiercel_health::{Component, State};
+use tiercel_health::{CheckId, CheckResult, State};
 use tiercel_proto::v1;
 use tiercel_state::{AgentReport, HeartbeatReport, Presence};
 
@@ -28,8 +28,8 @@ const CUT_OFF_AFTER: Duration = Duration::from_secs(20);
 const TEXT_BYTES_MAX: usize = 128;
 const MISSING_MAX: usize = 32;
 
-/// Limits on an agent's unhealthy components.
-const COMPONENTS_MAX: usize = 12;
+/// Limits on an agent's unhealthy checks.
+const CHECKS_MAX: usize = 12;
 const REASON_BYTES_MAX: usize = 640;
 
 /// The maximum number of event classes in a report's drop counts. Agents have five classes.
@@ -189,11 +189,11 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .map(|drops| (truncate(&drops.class), drops.dropped))
             .collect(),
         alerts: heartbeat.alerts_total,
-        components: heartbeat
-            .components
+        checks: heartbeat
+            .checks
             .iter()
-            .take(COMPONENTS_MAX)
-            .map(component)
+            .take(CHECKS_MAX)
+            .map(check_result)
             .collect(),
         addresses: addresses(heartbeat),
         is_kubernetes_node: hello.is_kubernetes_node,
@@ -211,10 +211,13 @@ fn addresses(heartbeat: &v1::Heartbeat) -> Vec<Text> {
         .collect()
 }
 
-fn component(message: &v1::Component) -> Component {
+fn check_result(message: &v1::Check) -> CheckResult {
     let reason = &message.reason;
-    Component {
-        name: truncate(&message.name).to_string(),
+    CheckResult {
+        id: CheckId {
+            name: truncate(&message.name).to_string(),
+            subject: truncate(&message.subject).to_string(),
+        },
         state: if message.has_failed {
             State::Failed
         } else {

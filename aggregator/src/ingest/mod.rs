@@ -23,11 +23,9 @@ mod submit;
 mod tests;
 mod windows;
 
-pub(crate) use admission::REVOCATION_COMPONENT;
 pub use earlier_run::EarlierBatch;
 pub use heartbeats::HeartbeatBuffer;
 pub use memory_spool::MemorySpool;
 pub use parse::Parser;
 pub use service::serve;
-pub(crate) use shared_certificates::IDENTITY_COMPONENT;
 pub use submit::{AlertSubmitter, start, start_in};

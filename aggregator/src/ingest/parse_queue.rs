@@ -10,7 +10,7 @@ use std::time::Instant;
 use std::{io, thread};
 
 use bytes::Bytes;
-use tiercel_health::Components;
+use tiercel_health::{Check, Components};
 use tiercel_proto::{Lane, v1};
 use tokio::sync::oneshot;
 use tonic::Status;
@@ -29,8 +29,8 @@ pub(super) struct ParseQueue {
 impl ParseQueue {
     pub(super) fn start(components: &Components) -> io::Result<Self> {
         Ok(Self {
-            critical: start_thread("critical_parser", components.clone())?,
-            normal: start_thread("parser", components.clone())?,
+            critical: start_thread(Check::CriticalParser, components.clone())?,
+            normal: start_thread(Check::Parser, components.clone())?,
         })
     }
 
@@ -53,14 +53,14 @@ impl ParseQueue {
     }
 }
 
-/// Starts a thread with a health component of the same name.
-fn start_thread(name: &'static str, components: Components) -> io::Result<mpsc::Sender<Job>> {
+/// Starts a thread with a health check of the same name.
+fn start_thread(check: Check, components: Components) -> io::Result<mpsc::Sender<Job>> {
     let (sender, jobs) = mpsc::channel::<Job>();
     let run = move || {
         let mut report_at = Instant::now();
         loop {
             if Instant::now() >= report_at {
-                components.record_progress(name, progress::TIMEOUT);
+                components.record_progress(check, progress::TIMEOUT);
                 report_at = Instant::now() + progress::INTERVAL;
             }
             match jobs.recv_timeout(progress::INTERVAL) {
@@ -70,7 +70,9 @@ fn start_thread(name: &'static str, components: Components) -> io::Result<mpsc::
             }
         }
     };
-    thread::Builder::new().name(name.to_owned()).spawn(run)?;
+    thread::Builder::new()
+        .name(check.name().to_owned())
+        .spawn(run)?;
     Ok(sender)
 }
 

@@ -9,12 +9,9 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use tiercel_alert::Text;
-use tiercel_health::{Component, State};
+use tiercel_health::{Check, CheckResult, State};
 use tiercel_raft::wall_clock;
 use tiercel_state::AgentReport;
-
-/// The agent component that's marked as failed when the certificate is shared.
-pub(crate) const IDENTITY_COMPONENT: &str = "identity";
 
 /// How many flaps it takes to conclude that there are two machines. A single flap could just be a
 /// delayed heartbeat.
@@ -41,13 +38,13 @@ struct ConnectionHistory {
     seen_at: Instant,
     flaps: u32,
     flapped_at: Instant,
-    /// The failed component to report. It stays unchanged while the problem persists, because every
+    /// The failed check to report. It stays unchanged while the problem persists, because every
     /// change would be written to the Raft log.
-    failure: Option<Component>,
+    failure: Option<CheckResult>,
 }
 
 impl SharedCertificateDetector {
-    /// Records which connection a heartbeat arrived on. Adds a failed component to `report` if two
+    /// Records which connection a heartbeat arrived on. Adds a failed check to `report` if two
     /// machines are using the certificate.
     pub(super) fn check(
         &mut self,
@@ -81,10 +78,8 @@ impl SharedCertificateDetector {
         history.record_heartbeat(connection, now);
 
         if let Some(failure) = &history.failure {
-            report
-                .components
-                .retain(|component| component.name != IDENTITY_COMPONENT);
-            report.components.push(failure.clone());
+            report.checks.retain(|check| !check.id.is(Check::Identity));
+            report.checks.push(failure.clone());
         }
     }
 }
@@ -121,8 +116,8 @@ impl ConnectionHistory {
                  stolen, run `tiercelctl revoke agent`",
                 previous.0, latest.0
             );
-            self.failure = Some(Component {
-                name: IDENTITY_COMPONENT.to_owned(),
+            self.failure = Some(CheckResult {
+                id: Check::Identity.into(),
                 state: State::Failed,
                 reason,
                 since_ms: wall_clock().0,
@@ -155,11 +150,7 @@ mod tests {
                 &mut report,
                 start + Duration::from_secs(5 * number),
             );
-            if report.components.is_empty() {
-                '.'
-            } else {
-                '!'
-            }
+            if report.checks.is_empty() { '.' } else { '!' }
         };
         (0..).zip(heartbeats.bytes()).map(check_heartbeat).collect()
     }

@@ -4,13 +4,12 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use metrics::gauge;
+use tiercel_health::Check;
 use tiercel_raft::Cluster;
 use tiercel_state::{AgentState, State};
 use tokio_util::sync::CancellationToken;
 
 use super::{Budget, MIB};
-
-const COMPONENT: &str = "memory";
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -35,7 +34,7 @@ pub(crate) fn start(cluster: Cluster, budget: Budget, stop: CancellationToken) {
         description: "Resident memory of this member, excluding file-backed pages.",
         "tiercel_aggregator_memory_used_bytes",
     );
-    cluster.components().add(COMPONENT);
+    cluster.components().add(Check::Memory);
 
     tokio::spawn(stop.run_until_cancelled_owned(async move {
         loop {
@@ -50,7 +49,7 @@ pub(crate) fn start(cluster: Cluster, budget: Budget, stop: CancellationToken) {
             if let Some(reason) = reason {
                 cluster
                     .components()
-                    .warn(COMPONENT, &reason, WARNING_DURATION);
+                    .warn(Check::Memory, &reason, WARNING_DURATION);
             }
             tokio::time::sleep(CHECK_INTERVAL).await;
         }

@@ -288,7 +288,7 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
 /// sample per state, set to 1 for the current state. Missing backup timestamps are 0.
 fn write_health(exposition: &mut Exposition, health: &Health) {
     let mut states = exposition.family(names::COMPONENT_STATE);
-    for component in &health.components {
+    for component in health.components() {
         for state in tiercel_health::State::ALL {
             states.sample(
                 &[("component", &component.name), ("state", state.name())],

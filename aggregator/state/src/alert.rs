@@ -13,6 +13,7 @@ use tiercel_proto::journal::FLAGGED_RULE;
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
+use crate::triage::outage::ReportedOutage;
 use crate::{Exec, GroupKey, InhibitionKey, UnixMillis, rfc3339};
 
 /// Who delivered an alert to the cluster. The cluster determines this itself, because alert fields
@@ -149,6 +150,9 @@ pub struct StoredAlert {
     /// The exec session that raised the alert, or the exec request that it reports.
     #[serde(rename = "20")]
     pub exec: Option<Box<Exec>>,
+    /// Set if this is a component alert.
+    #[serde(rename = "21")]
+    pub outage: Option<Box<ReportedOutage>>,
 }
 
 /// A receiver that an alert was routed to.
@@ -266,6 +270,7 @@ impl StoredAlert {
             processes: Bytes::new(),
             response: None,
             exec: Exec::from_alert(alert).map(Box::new),
+            outage: None,
         }
     }
 

@@ -119,6 +119,7 @@ pub use triage::decision::{
     Attribution, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
+pub use triage::outage::ReportedOutage;
 pub use user_action::UserAction;
 
 /// The combined limits of the tables that grow with alerts: incidents, dead letters, and one

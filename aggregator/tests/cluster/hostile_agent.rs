@@ -74,7 +74,8 @@ fn forged_messages() -> Vec<Kind> {
     let heartbeat = v1::Heartbeat {
         rules_sha256: "abc".to_owned(),
         rules_description_sha256: description_sha256(VICTIM_RULES),
-        components: vec![v1::Component {
+        checks: vec![v1::Check {
+            subject: String::new(),
             name: "identity".to_owned(),
             has_failed: true,
             reason: VICTIM.to_owned(),

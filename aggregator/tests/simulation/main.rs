@@ -40,6 +40,7 @@ use rand::Rng as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_detection::search::matcher::Matcher;
+use tiercel_health::Check;
 use tiercel_notify::DeliveryGuarantee;
 use tiercel_raft::{Member, MemberId};
 use tiercel_state::{FailureReason, GroupBy, Route};
@@ -432,12 +433,11 @@ impl Simulation {
                 .and_then(|history| history.alert_ids())
                 .unwrap_or_default();
             alerts.sort();
-            let health = member.cluster().unwrap().components().all();
+            let health = member.cluster().unwrap().components().checks();
 
-            // The `history_replica` health component reports a divergence only in its reason text.
-            let divergence = health.iter().find(|component| {
-                component.name == "history_replica"
-                    && component.reason.contains("a different set of")
+            // The `history_replica` health check reports a divergence only in its reason text.
+            let divergence = health.iter().find(|check| {
+                check.id.is(Check::HistoryReplica) && check.reason.contains("a different set of")
             });
             if alerts != archived || divergence.is_some() {
                 checker.report_violation(format!(

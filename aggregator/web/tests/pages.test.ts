@@ -113,7 +113,7 @@ test("changing some URL parameters preserves the rest", () => {
 
 test("a connected agent has the worst state of its components", () => {
   const state = (...states: string[]) => {
-    const components = states.map((state) => ({ name: "detect", state }));
+    const components = states.map((state) => ({ name: "pipeline", state }));
     const agent = {
       state: "connected",
       components,

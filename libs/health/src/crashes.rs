@@ -1,4 +1,4 @@
-//! Reports contained panics and repeated restarts as components.
+//! Reports contained panics and repeated restarts as health checks.
 
 use std::fs::{self, File};
 use std::io::{self, Read as _};
@@ -8,10 +8,7 @@ use std::time::Duration;
 
 use tiercel_disk::{Access, PRIVATE_FILE_MODE, create_private_directory, open_or_create};
 
-use crate::{Components, LOSS_WARNING_DURATION, State, now_ms};
-
-pub const RESTARTS_COMPONENT: &str = "restarts";
-const PANICS_COMPONENT: &str = "panics";
+use crate::{Check, Components, LOSS_WARNING_DURATION, State, now_ms};
 
 const FILE_NAME: &str = "restarts.json";
 
@@ -56,7 +53,7 @@ impl RestartLog {
         !self.crashes.is_empty()
     }
 
-    /// Degrades the [`RESTARTS_COMPONENT`] if the process keeps crashing, or crashes can't be
+    /// Degrades [`Check::Restarts`] if the process keeps crashing, or crashes can't be
     /// counted.
     pub fn report(&self, components: &Components) {
         if let Err(error) = &self.file {
@@ -65,10 +62,10 @@ impl RestartLog {
                 "crashes won't be reported because {path} is unwritable ({error}); fix it and \
                  restart"
             );
-            components.set(RESTARTS_COMPONENT, State::Degraded, &reason);
+            components.set(Check::Restarts, State::Degraded, &reason);
         }
         if let Some(reason) = describe_crash_loop(&self.crashes) {
-            components.warn(RESTARTS_COMPONENT, &reason, CRASH_WINDOW);
+            components.warn(Check::Restarts, &reason, CRASH_WINDOW);
         }
     }
 
@@ -115,7 +112,7 @@ fn describe_crash_loop(crashes: &[u64]) -> Option<String> {
 }
 
 impl Components {
-    /// Degrades the `panics` component if any panics were contained since the last call, and
+    /// Degrades [`Check::Panics`] if any panics were contained since the last call, and
     /// returns their number.
     pub fn report_panics(&self) -> u64 {
         let contained = tiercel_panic::take_contained();
@@ -123,7 +120,7 @@ impl Components {
             let reason = format!(
                 "an input caused an {panicked}; the log names the input; please report this bug"
             );
-            self.warn(PANICS_COMPONENT, &reason, LOSS_WARNING_DURATION);
+            self.warn(Check::Panics, &reason, LOSS_WARNING_DURATION);
         }
         contained.count
     }

@@ -1,21 +1,29 @@
-//! The health model. Each component reports its own state, with a reason and a timestamp. Health
-//! checks, listings, metrics and alerts only read that state.
+//! The health model. Each [`Check`] reports its own state, with a reason and a timestamp, to
+//! [`Components`], the per-process registry. Readiness, listings, metrics and alerts only read that
+//! state.
 //!
-//! A [`Component`] is a part of a daemon, such as the history or a receiver, along with its
-//! [`State`]. Start with [`Components`], the per-process registry that all components report to.
+//! Checks are stored and sent separately, and merged into [`Component`]s for operators. `table.rs`
+//! lists both, and says what each failure means.
 //!
 //! The only workspace crates that this crate may depend on are `tiercel-disk` and `tiercel-panic`.
 
+mod component;
 mod crashes;
+mod table;
+#[cfg(test)]
+mod tests;
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-pub use crashes::{RESTARTS_COMPONENT, RestartLog};
+pub use component::Component;
+pub use crashes::RestartLog;
+pub use table::{Check, ComponentKind, ComponentSpec, OnFailure};
 
 /// How long a component remains degraded after data loss: long enough for the on-call engineer to
 /// see it.
@@ -24,10 +32,19 @@ pub const LOSS_WARNING_DURATION: Duration = Duration::from_mins(15);
 /// Reasons are truncated because they may quote a long server response.
 const REASON_BYTES_MAX: usize = 1024;
 
-const RECEIVER_PREFIX: &str = "receiver/";
-
+/// Ordered from best to worst.
 #[derive(
-    Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, strum::IntoStaticStr,
+    Debug,
+    Clone,
+    Copy,
+    Default,
+    PartialEq,
+    Eq,
+    PartialOrd,
+    Ord,
+    Serialize,
+    Deserialize,
+    strum::IntoStaticStr,
 )]
 #[serde(rename = "ComponentState", rename_all = "snake_case")]
 #[strum(serialize_all = "snake_case")]
@@ -49,116 +66,150 @@ impl State {
     }
 }
 
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Component {
-    /// The name, such as `history` or `receiver/pager`.
+/// Identifies a check within one process.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CheckId {
+    /// A [`Check::name`]. A process from a later release may send one that this release lacks.
     pub name: String,
+    /// The receiver, output or file, for a check that runs once for each. Otherwise empty.
+    pub subject: String,
+}
+
+impl Check {
+    /// Returns this check's ID for one receiver, output or file.
+    pub fn of(self, subject: &str) -> CheckId {
+        CheckId {
+            name: self.name().to_owned(),
+            subject: subject.to_owned(),
+        }
+    }
+}
+
+impl From<Check> for CheckId {
+    fn from(check: Check) -> Self {
+        check.of("")
+    }
+}
+
+impl CheckId {
+    /// Returns `None` if this release doesn't know the check.
+    pub fn check(&self) -> Option<Check> {
+        self.name.parse().ok()
+    }
+
+    pub fn is(&self, check: Check) -> bool {
+        self.name == check.name()
+    }
+
+    pub fn component(&self) -> Option<ComponentKind> {
+        self.check().map(Check::component)
+    }
+
+    /// Returns the [`Component::name`]. Each receiver and each unknown check is its own component.
+    pub fn component_name(&self) -> String {
+        match self.component() {
+            Some(ComponentKind::Receiver) | None => self.to_string(),
+            Some(kind) => kind.name().to_owned(),
+        }
+    }
+}
+
+impl fmt::Display for CheckId {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let separator = if self.subject.is_empty() { "" } else { "/" };
+        write!(formatter, "{}{separator}{}", self.name, self.subject)
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CheckResult {
+    pub id: CheckId,
     pub state: State,
     /// A human-readable reason for the state. May be empty if the state is `ok`.
     pub reason: String,
-    /// When the component entered this state, in milliseconds since the Unix epoch.
+    /// When the check entered this state, in milliseconds since the Unix epoch.
     pub since_ms: u64,
 }
 
-impl Component {
-    /// Returns the component name for a receiver.
-    pub fn name_for_receiver(receiver: &str) -> String {
-        format!("{RECEIVER_PREFIX}{receiver}")
-    }
-
-    /// Returns whether this component has failed in a way that prevents its cluster member from
-    /// sending notifications. If so, another member should take over as leader.
-    pub fn is_fatal(&self) -> bool {
-        self.state == State::Failed && ["batcher", "dispatcher"].contains(&&*self.name)
-    }
-
-    /// Returns whether this component takes the member out of service. A failed receiver never
-    /// does.
-    pub fn blocks_readiness(&self) -> bool {
-        let essential = [
-            "state",
-            "member",
-            "commits",
-            "disk",
-            "certificate",
-            "parser",
-            "critical_parser",
-        ];
-        self.is_fatal() || (self.state == State::Failed && essential.contains(&&*self.name))
-    }
-
-    /// Returns whether the component belongs to the cluster as a whole rather than to the member
-    /// that reports it.
-    pub fn is_cluster_wide(&self) -> bool {
-        self.receiver().is_some() || ["agents", "members", "time"].contains(&&*self.name)
-    }
-
-    /// Returns the receiver name, if this is a receiver component.
-    pub fn receiver(&self) -> Option<&str> {
-        self.name.strip_prefix(RECEIVER_PREFIX)
+impl CheckResult {
+    /// Returns an `ok` result with no reason.
+    pub fn healthy(id: CheckId, since_ms: u64) -> Self {
+        Self {
+            id,
+            since_ms,
+            ..Self::default()
+        }
     }
 }
 
-/// A shared handle to this process's component registry.
+/// A shared handle to this process's check registry.
 #[derive(Debug, Clone, Default)]
-pub struct Components(Arc<Mutex<BTreeMap<String, TrackedComponent>>>);
+pub struct Components(Arc<Mutex<BTreeMap<CheckId, TrackedCheck>>>);
 
 #[derive(Debug)]
-struct TrackedComponent {
-    component: Component,
+struct TrackedCheck {
+    check: CheckResult,
     /// The deadline for the next progress report, and the failed state to show if it is missed.
-    stall: Option<(Instant, Component)>,
+    stall: Option<(Instant, CheckResult)>,
     /// A temporary warning: its expiry, and the degraded state to show in place of `Ok` until then.
-    warning: Option<(Instant, Component)>,
+    warning: Option<(Instant, CheckResult)>,
 }
 
-impl TrackedComponent {
-    fn new(component: Component) -> Self {
+impl TrackedCheck {
+    fn new(check: CheckResult) -> Self {
         Self {
-            component,
+            check,
             stall: None,
             warning: None,
         }
     }
 
-    /// Returns the component's state at `now`, accounting for stalls and warnings.
-    fn effective_at(&self, now: Instant) -> &Component {
-        match (self.component.state, &self.stall, &self.warning) {
+    /// Returns the check's state at `now`, accounting for stalls and warnings.
+    fn effective_at(&self, now: Instant) -> &CheckResult {
+        match (self.check.state, &self.stall, &self.warning) {
             (State::Ok | State::Degraded, Some((deadline, stalled)), _) if now > *deadline => {
                 stalled
             }
             (State::Ok, _, Some((until, warning))) if now < *until => warning,
-            (State::Ok | State::Degraded | State::Failed, _, _) => &self.component,
+            (State::Ok | State::Degraded | State::Failed, _, _) => &self.check,
         }
     }
 }
 
 impl Components {
-    /// Registers a component as healthy. This is a no-op if it already exists.
-    pub fn add(&self, name: &str) {
-        self.update(name, |_| {});
+    /// Registers a check as healthy. This is a no-op if it already exists.
+    pub fn add(&self, id: impl Into<CheckId>) {
+        self.update(id.into(), |_| {});
     }
 
-    /// Sets the state of a component. `since_ms` changes only with the state, not with the reason.
-    pub fn set(&self, name: &str, state: State, reason: &str) {
-        self.update(name, |TrackedComponent { component, .. }| {
-            if component.state != state {
-                component.state = state;
-                component.since_ms = now_ms();
+    /// Sets the state of a check. `since_ms` changes only with the state, not with the reason.
+    pub fn set(&self, id: impl Into<CheckId>, state: State, reason: &str) {
+        self.update(id.into(), |TrackedCheck { check, .. }| {
+            if check.state != state {
+                check.state = state;
+                check.since_ms = now_ms();
             }
-            component.reason = truncate_reason(reason);
+            check.reason = truncate_reason(reason);
         });
     }
 
-    /// Reports a one-time problem, such as data loss. An otherwise healthy component is shown as
+    /// Marks a check as degraded, or as healthy if `problem` is `None`.
+    pub fn report_problem(&self, id: impl Into<CheckId>, problem: Option<String>) {
+        match problem {
+            Some(reason) => self.set(id, State::Degraded, &reason),
+            None => self.set(id, State::Ok, ""),
+        }
+    }
+
+    /// Reports a one-time problem, such as data loss. An otherwise healthy check is shown as
     /// degraded for `duration`.
-    pub fn warn(&self, name: &str, reason: &str, duration: Duration) {
-        self.update(name, |tracked| {
+    pub fn warn(&self, id: impl Into<CheckId>, reason: &str, duration: Duration) {
+        self.update(id.into(), |tracked| {
             let now = Instant::now();
             let active = tracked.warning.as_ref().filter(|(until, _)| now < *until);
             let since_ms = active.map_or_else(now_ms, |(_, warning)| warning.since_ms);
-            let warning = Component {
-                name: name.to_owned(),
+            let warning = CheckResult {
+                id: tracked.check.id.clone(),
                 state: State::Degraded,
                 reason: truncate_reason(reason),
                 since_ms,
@@ -167,43 +218,48 @@ impl Components {
         });
     }
 
-    /// Records that the component made progress. It is considered failed unless it reports progress
+    /// Records that the check made progress. It is considered failed unless it reports progress
     /// again within `timeout`.
-    pub fn record_progress(&self, name: &str, timeout: Duration) {
+    pub fn record_progress(&self, id: impl Into<CheckId>, timeout: Duration) {
         let reason = format!("no progress for more than {}s", timeout.as_secs());
-        let stalled = Component {
-            name: name.to_owned(),
-            state: State::Failed,
-            reason,
-            since_ms: now_ms(),
-        };
-        self.update(name, |tracked| {
+        self.update(id.into(), |tracked| {
+            let stalled = CheckResult {
+                id: tracked.check.id.clone(),
+                state: State::Failed,
+                reason,
+                since_ms: now_ms(),
+            };
             let now = Instant::now();
             let state = tracked.effective_at(now).state;
-            if state == State::Failed && tracked.component.state != State::Failed {
-                tracked.component.since_ms = stalled.since_ms;
+            if state == State::Failed && tracked.check.state != State::Failed {
+                tracked.check.since_ms = stalled.since_ms;
             }
             tracked.stall = Some((now + timeout, stalled))
         });
     }
 
-    /// Overwrites a component with the state reported by another process.
-    pub fn overwrite(&self, component: Component) {
+    /// Overwrites a check with the state reported by another process.
+    pub fn overwrite(&self, check: CheckResult) {
         self.0
             .lock()
-            .insert(component.name.clone(), TrackedComponent::new(component));
+            .insert(check.id.clone(), TrackedCheck::new(check));
     }
 
-    pub fn retain(&self, keep: impl Fn(&Component) -> bool) {
-        self.0.lock().retain(|_, tracked| keep(&tracked.component));
+    pub fn retain(&self, keep: impl Fn(&CheckId) -> bool) {
+        self.0.lock().retain(|id, _| keep(id));
     }
 
     /// Returns all components, sorted by name.
     pub fn all(&self) -> Vec<Component> {
-        self.all_at(Instant::now())
+        Component::merge(&self.checks())
     }
 
-    fn all_at(&self, now: Instant) -> Vec<Component> {
+    /// Returns every check's current result.
+    pub fn checks(&self) -> Vec<CheckResult> {
+        self.checks_at(Instant::now())
+    }
+
+    fn checks_at(&self, now: Instant) -> Vec<CheckResult> {
         self.0
             .lock()
             .values()
@@ -211,14 +267,9 @@ impl Components {
             .collect()
     }
 
-    fn update(&self, name: &str, change: impl FnOnce(&mut TrackedComponent)) {
-        change(self.0.lock().entry(name.to_owned()).or_insert_with(|| {
-            TrackedComponent::new(Component {
-                name: name.to_owned(),
-                since_ms: now_ms(),
-                ..Component::default()
-            })
-        }));
+    fn update(&self, id: CheckId, change: impl FnOnce(&mut TrackedCheck)) {
+        let healthy = |id: &CheckId| TrackedCheck::new(CheckResult::healthy(id.clone(), now_ms()));
+        change(self.0.lock().entry(id).or_insert_with_key(healthy));
     }
 }
 
@@ -234,72 +285,4 @@ fn now_ms() -> u64 {
         .duration_since(UNIX_EPOCH)
         .unwrap_or_default();
     u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn state_after(components: &Components, seconds: u64) -> State {
-        components.all_at(Instant::now() + Duration::from_secs(seconds))[0].state
-    }
-
-    #[test]
-    fn stalled_component_fails() {
-        let components = Components::default();
-        components.record_progress("dispatcher", Duration::from_secs(100));
-        components.set("dispatcher", State::Ok, "");
-        assert_eq!(
-            [0, 101].map(|seconds| state_after(&components, seconds)),
-            [State::Ok, State::Failed]
-        );
-        components.record_progress("dispatcher", Duration::from_secs(1000));
-        assert_eq!(state_after(&components, 101), State::Ok);
-    }
-
-    #[test]
-    fn recovery_from_a_stall_resets_the_timestamp() {
-        let components = Components::default();
-        components.record_progress("disk", Duration::ZERO);
-        let stalled_at = components.all()[0].since_ms;
-        std::thread::sleep(Duration::from_millis(2));
-
-        components.record_progress("disk", Duration::from_secs(100));
-        assert!(components.all()[0].since_ms > stalled_at);
-    }
-
-    #[test]
-    fn warning_overrides_ok_but_not_failed() {
-        let components = Components::default();
-        components.warn("archive", "dropped an alert", LOSS_WARNING_DURATION);
-        components.set("archive", State::Ok, "");
-        assert_eq!(
-            [0, 901].map(|seconds| state_after(&components, seconds)),
-            [State::Degraded, State::Ok]
-        );
-        components.set("archive", State::Failed, "403");
-        assert_eq!(state_after(&components, 0), State::Failed);
-    }
-
-    #[test]
-    fn timestamp_changes_only_with_state() {
-        let components = Components::default();
-        let failed = Component {
-            name: "a".to_owned(),
-            state: State::Failed,
-            reason: "403".to_owned(),
-            since_ms: 7,
-        };
-        components.overwrite(failed.clone());
-        components.set("a", State::Failed, "500");
-        assert_eq!(
-            components.all(),
-            [Component {
-                reason: "500".to_owned(),
-                ..failed
-            }]
-        );
-        components.set("a", State::Ok, "");
-        assert!(components.all()[0].since_ms > 7);
-    }
 }

@@ -226,12 +226,13 @@ impl Evidence {
         let reports_divergence = alert["output"]
             .as_str()
             .is_some_and(|output| output.contains("member that differs"));
-        alert["source"] == "internal"
-            && match alert["output_fields"]["component.name"].as_str() {
-                Some("receiver/hook" | "history") => true,
-                Some("history_replica") => self.had_corrupt_state || !reports_divergence,
-                Some(_) | None => false,
-            }
+        let is_expected = |check: &Value| match check.as_str() {
+            Some("receiver/hook" | "history") => true,
+            Some("history_replica") => self.had_corrupt_state || !reports_divergence,
+            Some(_) | None => false,
+        };
+        let checks = alert["output_fields"]["component.checks"].as_array();
+        alert["source"] == "internal" && checks.is_some_and(|checks| checks.iter().all(is_expected))
     }
 
     fn check_replicas(&self, report: &mut impl FnMut(u64, String)) {
@@ -617,7 +618,7 @@ mod tests {
 
         // An internal alert that no injected fault explains also counts as never sent.
         assert_violation("never sent", |evidence| {
-            let fields = json!({"component.name": "dispatcher"});
+            let fields = json!({"component.checks": ["dispatcher"]});
             evidence.members[0]
                 .alerts
                 .push(json!({"id": "0-0-1-1", "source": "internal", "output_fields": fields}));
@@ -627,7 +628,7 @@ mod tests {
         // corrupt any member's state.
         assert_violation("never sent", |evidence| {
             let (fields, output) = (
-                json!({"component.name": "history_replica"}),
+                json!({"component.checks": ["history_replica"]}),
                 "stop the member that differs",
             );
             let alert = json!({"id": "0-0-1-1", "source": "internal", "output": output, "output_fields": fields});

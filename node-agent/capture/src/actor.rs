@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use actix::prelude::*;
-use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
+use tiercel_agent_host::health::{Check, HEARTBEAT_INTERVAL, report_progress};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_host::ticker;
 use tokio::io::unix::AsyncFd;
@@ -292,7 +292,7 @@ impl CaptureActor {
     }
 
     fn heartbeat(&mut self, ctx: &mut Context<Self>) {
-        Stage::Capture.report_progress();
+        report_progress(Check::CaptureLoop);
         self.source.refresh();
 
         // A privileged process could suppress wakeups by overwriting a ring's consumer position.
@@ -351,7 +351,7 @@ impl Actor for CaptureActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        Stage::Capture.report_progress();
+        report_progress(Check::CaptureLoop);
         ctx.set_mailbox_capacity(MAILBOX_MAX);
         run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, Self::heartbeat);
         run_when_notified(ticker::every(PROBE_INTERVAL), ctx, |actor, _| {

@@ -51,7 +51,7 @@ use std::time::Duration;
 
 use metrics::Counter;
 use tiercel_agent_enrich::Hashes;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::metrics::counter_with;
 use tiercel_agent_uplink::UplinkHandle;
 use tiercel_alert::Redactor;
@@ -66,9 +66,6 @@ pub use recorder::{Recorder, Trigger};
 pub use replay::Snapshot;
 pub use search::search;
 pub use store::Reader;
-
-/// The name of the health component.
-const COMPONENT: &str = "journal";
 
 /// If the journal thread makes no progress for this long, we assume that the disk is hung.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
@@ -145,7 +142,7 @@ impl Journal {
         } else {
             self.status.problem()
         };
-        report_problem(COMPONENT, problem);
+        report_problem(Check::Journal, problem);
     }
 
     /// Flushes the remaining entries and waits for the thread to stop. Never returns if the disk is

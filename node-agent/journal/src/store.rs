@@ -21,7 +21,7 @@ use std::time::{Duration, Instant, SystemTime};
 use bytes::Bytes;
 use prost::Message as _;
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_disk::record::{self, ParseResult};
 use tiercel_disk::{
     Access, Durability, PRIVATE_FILE_MODE, create_private_directory, open_or_create,
@@ -32,7 +32,6 @@ use tiercel_health::LOSS_WARNING_DURATION;
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 
-use super::COMPONENT;
 use super::config::JournalConfig;
 use super::entry::{gap, micros};
 use super::quotas::Quotas;
@@ -381,7 +380,7 @@ impl<'a> SegmentFile<'a> {
         if is_corrupt {
             let path = self.path.display();
             let reason = format!("{path} is corrupt and some entries were lost; check the disk");
-            components().warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
+            components().warn(Check::Journal, &reason, LOSS_WARNING_DURATION);
         }
         (blocks, is_corrupt)
     }
@@ -561,7 +560,7 @@ impl Store {
 
     fn report_deletion(&mut self) -> io::Result<()> {
         let reason = "journal files were deleted by another process";
-        components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
+        components().warn(Check::Journal, reason, LOSS_WARNING_DURATION);
         self.append(&[gap(micros(now()), reason)])
     }
 

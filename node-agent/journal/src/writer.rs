@@ -13,7 +13,7 @@ use metrics::{Counter, Gauge};
 use parking_lot::Mutex;
 use tiercel_agent_enrich::{Hashes, Sha256};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_agent_host::metrics::{counter, gauge};
 use tiercel_agent_uplink::UplinkHandle;
 use tiercel_detection::event::HashedFile;
@@ -32,7 +32,7 @@ use super::observation::{Action, Observation};
 use super::recorder::{Batch, Queue};
 use super::replay::Snapshot;
 use super::store::Store;
-use super::{COMPONENT, Dependencies, backlog, lost_entries};
+use super::{Dependencies, backlog, lost_entries};
 
 /// The interval between write rounds. If an attacker kills the agent, roughly this much activity is
 /// lost.
@@ -270,7 +270,7 @@ impl Writer {
     fn maintain_store(&mut self, round_at: Instant) {
         if let Err(error) = self.store.maintain(round_at) {
             components().warn(
-                COMPONENT,
+                Check::Journal,
                 &self.describe_error(&error),
                 LOSS_WARNING_DURATION,
             );
@@ -323,7 +323,7 @@ impl Writer {
         if overflowed > 0 {
             let reason = "the journal could not keep up with the event rate";
             lost_entries("overflow").increment(overflowed);
-            components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
+            components().warn(Check::Journal, reason, LOSS_WARNING_DURATION);
             self.pending_gap_reasons.insert(reason);
         }
         if has_drops {
@@ -360,7 +360,7 @@ impl Writer {
         if let Err(error) = self.write_json(entries) {
             lost_entries("json_file_failed").increment(entries.len() as u64);
             let reason = format!("failed to write journal.json_file: {error}");
-            components().warn(COMPONENT, &reason, LOSS_WARNING_DURATION);
+            components().warn(Check::Journal, &reason, LOSS_WARNING_DURATION);
         }
     }
 
@@ -433,7 +433,7 @@ impl Writer {
         match self.store.reader().check_format().and_then(save) {
             Ok(()) => self.saved_progress = progress,
             Err(error) => components().warn(
-                COMPONENT,
+                Check::Journal,
                 &self.describe_error(&error),
                 LOSS_WARNING_DURATION,
             ),

@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use crossbeam_channel::{Receiver, Sender, bounded};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::helper::child_command;
 use tiercel_agent_uplink::OutgoingAlert;
 use tiercel_alert::Redactor;
@@ -19,6 +20,7 @@ use tiercel_proto::v1::OriginFields;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info};
 
+use super::COMMAND;
 use super::config::ResponseConfig;
 use super::messages::{
     self, Command, Decision, Greeting, ReplyId, Report, Request, ResponseEntry, Status, Verdict,
@@ -27,7 +29,6 @@ use super::quota::{RateLimit, Spender};
 use super::records::{self, Records};
 use super::responder::{self, PROCESS_NAME};
 use super::selector::{ProcessSource, Selector};
-use super::{COMMAND, COMPONENT};
 
 /// How long to wait for the responder to start, which includes loading BPF programs.
 const START_TIMEOUT: Duration = Duration::from_secs(30);
@@ -53,8 +54,8 @@ pub fn responder_pid() -> Option<u32> {
 /// Reports that response is configured but had to be disabled.
 pub fn report_disabled(problem: &str) {
     error!(problem, "response is disabled; detection is unaffected");
-    tiercel_agent_host::health::report_problem(
-        COMPONENT,
+    report_problem(
+        Check::Response,
         Some(format!("response is disabled: {problem}")),
     );
 }
@@ -321,7 +322,7 @@ impl ResponderHandle {
             .map_or_else(|error| vec![error.to_string()], |status| status.problems);
         problems.extend_from_slice(&self.shared().policy_warnings);
         let problem = (!problems.is_empty()).then(|| problems.join("; "));
-        tiercel_agent_host::health::report_problem(COMPONENT, problem);
+        report_problem(Check::Response, problem);
     }
 
     /// Stops the responder and waits for it to undo its actions, report them and exit.

@@ -47,6 +47,3 @@ pub use selector::ProcessSource;
 /// The command-line arguments that start the responder: the `response` command and its hidden
 /// subcommand, which calls [`serve`].
 pub const COMMAND: [&str; 2] = ["response", "serve"];
-
-/// The name of the health component.
-const COMPONENT: &str = "response";

@@ -329,7 +329,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
     let handle = tiercel_agent_uplink::start(uplink_config, fallback)
         .context("failed to start the uplink")?;
 
-    if let (tiercel_health::State::Failed, reason) = handle.certificate_health() {
+    if let Some((tiercel_health::State::Failed, reason)) = handle.certificate_health() {
         error!(
             error = reason,
             "alerts will be spooled until the certificate is replaced"

@@ -11,7 +11,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_capture::actor::{CaptureActor, SendProbe, StopCapture};
 use tiercel_agent_capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{Stage, report_problem};
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::metrics::gauge;
 use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, StopReason};
 use tiercel_agent_journal::Journal;
@@ -356,7 +356,7 @@ fn start_self_protection(
                 "self-protection is disabled: failed to load BPF programs"
             );
             report_problem(
-                Stage::SelfProtection.name(),
+                Check::SelfProtection,
                 Some(format!(
                     "attacks on the agent will not be reported: {error}"
                 )),

@@ -11,13 +11,13 @@ use std::time::{Duration, Instant};
 
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_capture::{CapabilityMatrix, SharedCapabilities, Verdict};
-use tiercel_agent_host::health::{PROGRESS_TIMEOUT, Stage, components};
+use tiercel_agent_host::health::{PROGRESS_TIMEOUT, components, report_problem};
 use tiercel_agent_host::host_files::is_agent_alone;
 use tiercel_agent_host::metrics::{counter, gauge_with};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_host::ticker;
-use tiercel_agent_uplink::{ConnectionState, UPLINK_COMPONENT, UplinkHandle, UplinkMetrics};
-use tiercel_health::{Component, State};
+use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
+use tiercel_health::{Check, CheckResult, Component, OnFailure, State};
 use tracing::{info, warn};
 
 use crate::rules::SharedRulesStatus;
@@ -67,7 +67,7 @@ impl Supervision {
         engine_name: &'static str,
     ) {
         if capabilities.get().hooks.is_empty() {
-            return components().set("capture", State::Ok, engine_name);
+            return components().set(Check::Capture, State::Ok, engine_name);
         }
 
         self.add_health_probe(move || {
@@ -78,7 +78,7 @@ impl Supervision {
                 ..capabilities.get()
             };
             let Verdict { state, reason } = current.verdict(Instant::now());
-            components().set("capture", state, &reason);
+            components().set(Check::Capture, state, &reason);
         });
     }
 
@@ -141,15 +141,18 @@ async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<Ato
     loop {
         probe();
         panics.increment(components().report_panics());
-        let snapshot = components().all();
-        for component in &snapshot {
-            let previous = previous_states.insert(component.name.clone(), component.state);
-            if previous != Some(component.state) {
-                publish(component, previous);
+        let checks = components().checks();
+        let snapshot = Component::merge(&checks);
+        snapshot.iter().for_each(publish);
+        for check in &checks {
+            let previous = previous_states.insert(check.id.clone(), check.state);
+            if previous.unwrap_or_default() != check.state {
+                log_change(check);
             }
         }
 
-        stalled_checks = if snapshot.iter().any(is_stalled_stage) {
+        let is_stalled = |component: &Component| component.causes(OnFailure::Restart);
+        stalled_checks = if snapshot.iter().any(is_stalled) {
             stalled_checks + 1
         } else {
             0
@@ -169,21 +172,10 @@ async fn run_health_checks(probe: Arc<dyn Fn() + Send + Sync>, is_stuck: Arc<Ato
     }
 }
 
-fn is_stalled_stage(component: &Component) -> bool {
-    component.state == State::Failed && Stage::ALL.map(Stage::name).contains(&&*component.name)
-}
-
-/// Logs a component's state change and updates its metrics.
-fn publish(component: &Component, previous: Option<State>) {
-    let Component {
-        name,
-        state,
-        reason,
-        ..
-    } = component;
+fn publish(component: &Component) {
     for possible_state in State::ALL {
         let labels = [
-            ("component", name.clone()),
+            ("component", component.name.clone()),
             ("state", possible_state.name().to_owned()),
         ];
         gauge_with(
@@ -191,18 +183,17 @@ fn publish(component: &Component, previous: Option<State>) {
             "Component health: 1 for the current state, 0 for the others.",
             &labels,
         )
-        .set(u8::from(possible_state == *state));
+        .set(u8::from(possible_state == component.state));
     }
+}
 
-    if *state != State::Ok {
-        warn!(
-            component = name,
-            state = state.name(),
-            reason,
-            "component is unhealthy"
-        );
-    } else if previous.is_some() {
-        info!(component = name, "component recovered");
+fn log_change(result: &CheckResult) {
+    let (component, check) = (result.id.component_name(), &result.id);
+    if result.state == State::Ok {
+        info!(component, %check, "health check recovered");
+    } else {
+        let (state, reason) = (result.state.name(), &result.reason);
+        warn!(component, %check, state, reason, "component is unhealthy");
     }
 }
 
@@ -266,8 +257,14 @@ fn check_uplink(uplink: &UplinkHandle) {
     } else {
         (State::Ok, summary)
     };
-    components().set(UPLINK_COMPONENT, state, &reason);
+    components().set(Check::Uplink, state, &reason);
 
-    let (state, reason) = uplink.certificate_health();
-    components().set("certificate", state, &reason);
+    let certificate = uplink.certificate_health();
+    let not_joined = "the agent has not joined yet; alerts are queued in the spool";
+    report_problem(
+        Check::Enrollment,
+        certificate.is_none().then(|| not_joined.to_owned()),
+    );
+    let (state, reason) = certificate.unwrap_or_default();
+    components().set(Check::Certificate, state, &reason);
 }

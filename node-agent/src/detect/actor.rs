@@ -12,7 +12,7 @@ use actix::prelude::*;
 use tiercel_agent_capture::SharedCapabilities;
 use tiercel_agent_capture::actor::{DropCounts, KernelEventBatch, SetSyscalls, run_when_notified};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage, components};
+use tiercel_agent_host::health::{Check, HEARTBEAT_INTERVAL, components, report_progress};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_host::ticker;
 use tiercel_agent_journal::Trigger;
@@ -307,7 +307,7 @@ impl DetectActor {
     }
 
     fn heartbeat(&mut self) {
-        Stage::Detect.report_progress();
+        report_progress(Check::Detect);
         self.detector.refresh_metadata();
         self.metrics.publish(&mut self.detector);
         self.refresh_capture();
@@ -375,7 +375,7 @@ impl Actor for DetectActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        Stage::Detect.report_progress();
+        report_progress(Check::Detect);
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
         self.refresh_capture();
 
@@ -433,7 +433,7 @@ impl Handler<DropCounts> for DetectActor {
             if let Some(subscription) = &self.subscription {
                 parts.extend(subscription.capabilities.get().notes);
             }
-            components().warn("capture", &parts.join("; "), LOSS_WARNING_DURATION);
+            components().warn(Check::Capture, &parts.join("; "), LOSS_WARNING_DURATION);
         }
 
         self.dropped = DroppedEvents::from_report(&report);

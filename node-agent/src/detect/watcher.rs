@@ -4,14 +4,14 @@
 //! events, and no rule, correlation or response policy sees its matches or waits for it.
 //!
 //! Overflow policy: in each [`WINDOW_NS`], a watch alerts once per login or process tree, for up to
-//! [`ALERTS_PER_WINDOW_MAX`] of them. Additional ones degrade the `watches` component.
+//! [`ALERTS_PER_WINDOW_MAX`] of them. Additional ones degrade the `watches` check.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use tiercel_agent_enrich::OnDemandState;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_alert::{Alert, FieldValue, Priority, Redactor, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_detection::engine::add_context;
@@ -142,7 +142,7 @@ impl Watcher {
                     "the watch for {} matches too often, so some matches were not reported",
                     watch.value
                 );
-                components().warn("watches", &reason, LOSS_WARNING_DURATION);
+                components().warn(Check::Watches, &reason, LOSS_WARNING_DURATION);
             }
         }
     }

@@ -3,11 +3,9 @@
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
 
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_health::LOSS_WARNING_DURATION;
 use tracing::warn;
-
-pub(super) const COMPONENT: &str = "kubernetes_audit";
 
 const RECENT_RECORDS_MAX: usize = 1000;
 
@@ -72,5 +70,5 @@ impl InputHealth {
 /// Reports that an unknown number of events may have been missed.
 pub(super) fn report_loss(reason: &str) {
     warn!("{reason}");
-    components().warn(COMPONENT, reason, LOSS_WARNING_DURATION);
+    components().warn(Check::KubernetesAudit, reason, LOSS_WARNING_DURATION);
 }

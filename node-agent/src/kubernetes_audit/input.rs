@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use actix::prelude::*;
 use parking_lot::Mutex;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::shutdown;
 use tiercel_agent_uplink::UplinkHandle;
 use tiercel_detection::event::AuditEvent;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tracing::info;
 
-use super::health::{COMPONENT, InputHealth};
+use super::health::InputHealth;
 use super::intake::{AuditSink, Intake, NotStored};
 use super::tail::Tail;
 use super::webhook::{Webhook, serve};
@@ -86,7 +86,7 @@ impl AuditInputs {
                 .iter()
                 .filter_map(|input| input.lock().problem(Instant::now()));
             report_problem(
-                COMPONENT,
+                Check::KubernetesAudit,
                 problems.reduce(|all, next| format!("{all}; {next}")),
             );
         }
@@ -100,7 +100,7 @@ impl AuditInputs {
         }
         if let Some(tail) = self.tail {
             let deadline = Instant::now() + TAIL_STOP_TIMEOUT;
-            shutdown::step(COMPONENT, deadline.into(), tail).await;
+            shutdown::step("kubernetes_audit", deadline.into(), tail).await;
         }
     }
 }

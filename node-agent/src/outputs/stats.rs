@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use metrics::Counter;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::metrics::{counter, counter_with};
 use tracing::{info, warn};
 
@@ -138,7 +138,7 @@ impl OutputStats {
                 target = self.target,
                 "output recovered"
             );
-            report_problem(&format!("output/{}", self.output), None);
+            report_problem(Check::Output.of(self.output), None);
         }
     }
 
@@ -159,7 +159,7 @@ impl OutputStats {
         if !std::mem::replace(&mut self.is_failing, true) {
             warn!(%error, output = self.output, target = self.target, "failed to write alerts");
             report_problem(
-                &format!("output/{}", self.output),
+                Check::Output.of(self.output),
                 Some(format!("failed to write alerts: {summary}")),
             );
         }

@@ -8,7 +8,7 @@ use std::{fs, io};
 use anyhow::{Context as _, bail, ensure};
 use base64::prelude::{BASE64_STANDARD, Engine as _};
 use serde_json::Value;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_detection::{LoadOptions, RuleFile, RuleSet};
 use tiercel_disk::{Durability, write_atomically};
 use tiercel_oci::{Artifact, Reference, Registry};
@@ -17,8 +17,6 @@ use tracing::info;
 
 use super::files::{self, PulledRules, one_line};
 use crate::config::PullConfig;
-
-const COMPONENT: &str = "rule_artifacts";
 
 /// The cache file in the state directory. The number is the format version.
 const FILE_NAME: &str = "artifacts-1.json";
@@ -95,7 +93,7 @@ impl Artifacts {
             .files()
             .is_none()
             .then(|| "waiting for the registry".to_owned());
-        report_problem(COMPONENT, problem);
+        report_problem(Check::RuleArtifacts, problem);
 
         let runtime = runtime()?;
         std::thread::Builder::new()
@@ -124,7 +122,7 @@ impl Artifacts {
                 .as_ref()
                 .err()
                 .map(|error| format!("{active_rules} active: {error:#}"));
-            report_problem(COMPONENT, problem);
+            report_problem(Check::RuleArtifacts, problem);
             sender.send_replace(files.map_or(PulledRules::Missing, PulledRules::Files));
 
             let delay = if result.is_err() {

@@ -12,7 +12,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use ring::digest::{SHA256, digest};
 use serde_json::{Value, json};
 use tiercel_agent_capture::capturable_kinds;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_response::Enforcement;
 use tiercel_alert::Priority;
 use tiercel_config::sigma;
@@ -175,7 +175,7 @@ pub(super) fn configured_paths(config: &RulesConfig) -> Vec<PathBuf> {
     let missing = skipped_paths(config).map(|path| path.display().to_string());
     let missing = Vec::from_iter(missing).join(", ");
     report_problem(
-        "rule_files",
+        Check::RuleFiles,
         (!missing.is_empty()).then(|| format!("skipped missing rule files: {missing}")),
     );
     config

@@ -178,9 +178,9 @@ fn reports_skipped_files_except_falco_defaults() {
     ]);
     assert_eq!(state(&node.start()), state(&Node::new().start()));
     let component = tiercel_agent_host::health::components()
-        .all()
+        .checks()
         .into_iter()
-        .find(|component| component.name == "rule_files")
+        .find(|check| check.id.is(tiercel_health::Check::RuleFiles))
         .unwrap();
     assert_eq!(
         component.reason,

@@ -4,16 +4,16 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, CheckId, report_problem};
 use tiercel_disk::{Durability, write_atomically};
 use tracing::warn;
 
-/// A file whose write errors aren't fatal. After a failed write, the `saved/NAME` health component
+/// A file whose write errors aren't fatal. After a failed write, the `saved/NAME` health check
 /// is degraded until a later write or [`Self::retry`] succeeds.
 #[derive(Debug)]
 pub(crate) struct SavedFile {
     path: PathBuf,
-    component: String,
+    check: CheckId,
     unsaved: Option<UnsavedContent>,
 }
 
@@ -27,7 +27,7 @@ impl SavedFile {
     pub(crate) fn new(directory: &Path, name: &str) -> Self {
         Self {
             path: directory.join(name),
-            component: format!("saved/{name}"),
+            check: Check::Saved.of(name),
             unsaved: None,
         }
     }
@@ -52,7 +52,7 @@ impl SavedFile {
             warn!("{problem}");
         }
         self.unsaved = problem.is_some().then_some(UnsavedContent { bytes });
-        report_problem(&self.component, problem);
+        report_problem(self.check.clone(), problem);
     }
 
     /// Retries the last [`Self::save`] if it failed.
@@ -88,9 +88,9 @@ mod tests {
         let directory = parent.path().join("missing");
         let mut file = SavedFile::new(&directory, "example");
         let state = || {
-            let mut all = components().all().into_iter();
-            all.find(|component| component.name == "saved/example")
-                .map(|component| component.state)
+            let mut all = components().checks().into_iter();
+            all.find(|check| check.id == Check::Saved.of("example"))
+                .map(|check| check.state)
         };
 
         file.save(Some(b"first".to_vec()));

@@ -8,7 +8,7 @@ use arc_swap::ArcSwap;
 use metrics_exporter_prometheus::PrometheusBuilder;
 use serde_json::{Value, json};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_agent_host::metrics::{gauge, gauge_with};
 use tiercel_health::State;
 
@@ -122,7 +122,7 @@ impl RulesStatus {
         } else {
             State::Ok
         };
-        components().set("rules", state, &parts.join(", "));
+        components().set(Check::Rules, state, &parts.join(", "));
     }
 
     /// Publishes rule health and metrics.

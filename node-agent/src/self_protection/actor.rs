@@ -13,7 +13,7 @@ use actix::prelude::*;
 use metrics::Counter;
 use tiercel_agent_capture::actor::{VerifyHooks, register_fd, run_when_notified};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{HEARTBEAT_INTERVAL, Stage};
+use tiercel_agent_host::health::{Check, HEARTBEAT_INTERVAL, report_progress};
 use tiercel_agent_host::metrics::counter;
 use tiercel_agent_host::ticker;
 use tiercel_alert::{Alert, Priority};
@@ -176,11 +176,11 @@ impl Actor for SelfProtectionActor {
     type Context = Context<Self>;
 
     fn started(&mut self, ctx: &mut Self::Context) {
-        Stage::SelfProtection.report_progress();
+        report_progress(Check::SelfProtectionLoop);
         ctx.set_mailbox_capacity(MAILBOX_MAX);
 
         run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, |actor, _| {
-            Stage::SelfProtection.report_progress();
+            report_progress(Check::SelfProtectionLoop);
             actor.monitor.heartbeat();
             actor.read_events();
         });

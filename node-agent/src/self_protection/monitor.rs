@@ -9,7 +9,7 @@ use tiercel_agent_capture::{
 };
 use tiercel_agent_enrich::{Host as _, LinuxHost};
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_agent_host::health::{Stage, report_problem};
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::host_files::own_host_pid;
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, gauge};
@@ -130,7 +130,7 @@ impl Monitor {
         self.is_enforced = Some(is_enforced);
         set_enforced_gauge(is_enforced);
         let problem = (!is_enforced).then(|| PROBLEM.to_owned());
-        report_problem(Stage::SelfProtection.name(), problem);
+        report_problem(Check::SelfProtection, problem);
 
         (was_enforced && !is_enforced).then(|| {
             let message = format!(

@@ -217,7 +217,7 @@ async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
     (status.refresh_health)();
     let all = components().all();
 
-    let is_ready = all.iter().all(is_operational);
+    let is_ready = !all.iter().any(Component::blocks_readiness);
     let code = if is_ready {
         StatusCode::OK
     } else {
@@ -227,14 +227,10 @@ async fn readyz(State(status): State<Arc<Status>>) -> impl IntoResponse {
     (code, Json(json!({"ready": is_ready, "checks": checks})))
 }
 
-fn is_operational(component: &Component) -> bool {
-    component.state != tiercel_health::State::Failed
-}
-
 fn describe_check(component: &Component) -> Value {
     json!({
         "name": component.name,
-        "ok": is_operational(component),
+        "ok": !component.blocks_readiness(),
         "state": component.state,
         "detail": component.reason,
         "since_ms": component.since_ms,

@@ -7,7 +7,7 @@ use std::path::Path;
 use actix::Recipient;
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_alert::{Alert, FieldValue, Priority, Text};
 use tiercel_detection::OutputContext;
@@ -88,7 +88,7 @@ fn take_snapshots(
         if config.as_alert && alerts.try_send(InternalAlert(Box::new(alert))).is_err() {
             problem = Some("dropped a snapshot because detection is busy".to_owned());
         }
-        report_problem("metrics_snapshots", problem);
+        report_problem(Check::MetricsSnapshots, problem);
         previous = values;
     }
 }

@@ -5,8 +5,8 @@ use nix::sys::wait::{WaitPidFlag, waitpid};
 
 use super::*;
 
-/// Returns the names of the failing checks, and asserts that the HTTP status is consistent with
-/// them.
+/// Returns `NAME: DETAIL` for each failed component, and asserts that the HTTP status is consistent
+/// with them.
 fn failed_checks(agent: &Agent) -> Vec<String> {
     let response = agent.get("/readyz");
     let body: Value = serde_json::from_str(response.split_once("\r\n\r\n").unwrap().1).unwrap();
@@ -16,7 +16,11 @@ fn failed_checks(agent: &Agent) -> Vec<String> {
         .iter()
         .filter(|check| check["ok"] == false);
     let names: Vec<_> = failed
-        .map(|check| check["name"].as_str().unwrap().to_owned())
+        .map(|check| {
+            ["name", "detail"]
+                .map(|key| check[key].as_str().unwrap())
+                .join(": ")
+        })
         .collect();
     assert!(
         response.starts_with(if names.is_empty() {
@@ -59,10 +63,10 @@ fn agent_is_not_ready_while_an_actor_hangs() {
 
     // Stop each thread in turn with ptrace. Only that thread's check should fail.
     for (name, check) in [
-        ("capture", "capture_loop"),
-        ("detect", "detect"),
-        ("self-protection", "self_protection"),
-        ("uplink-spool", "uplink"),
+        ("capture", "pipeline: capture_loop:"),
+        ("detect", "pipeline: detect:"),
+        ("self-protection", "pipeline: self_protection_loop:"),
+        ("uplink-spool", "uplink:"),
     ] {
         agent.wait("the agent is ready", || failed_checks(&agent).is_empty());
         let thread = process
@@ -84,7 +88,8 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         // one of its threads is being traced.
         let result = std::panic::catch_unwind(|| {
             agent.wait(&format!("only the `{check}` check fails"), || {
-                failed_checks(&agent) == [check]
+                let failed = failed_checks(&agent);
+ matches!(&failed[..], [only] if only.starts_with(check) && only.matches("no progress").count() <= 1)
             });
         });
         ptrace(libc::PTRACE_DETACH, thread);

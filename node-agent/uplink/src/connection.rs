@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::ticker;
 use tiercel_certs::is_service_account_token;
-use tiercel_health::{Component, State};
+use tiercel_health::{Check, CheckResult, State};
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1::ingest_client::IngestClient;
@@ -21,9 +21,7 @@ use tonic::Streaming;
 use super::config::JoinConfig;
 use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_renewable, join};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
-use super::metrics::UPLINK_COMPONENT;
 use super::probe::probe;
-use super::renewal::NOT_JOINED;
 use super::request_handler::SharedHandler;
 
 /// The command queue's capacity. It fits a full send window for each of the three priority lanes,
@@ -201,7 +199,7 @@ impl Connection {
                 command = self.inbox.recv() => match command {
                     Some(ConnectionCommand::Request { attempt: target, mut request }) if target == attempt => {
                         if let Some(v1::forward_request::Kind::Heartbeat(heartbeat)) = &mut request.kind {
-                            heartbeat.components = unhealthy_components();
+                            heartbeat.checks = unhealthy_checks();
                             last_heartbeat = Some((Instant::now(), heartbeat.clone()));
                         }
                         if requests.send(*request).await.is_err() {
@@ -275,25 +273,26 @@ impl Connection {
     }
 }
 
-fn is_current_problem(component: &Component) -> bool {
-    match component.state {
+fn is_current_problem(check: &CheckResult) -> bool {
+    match check.state {
         State::Ok => false,
         // An agent that can send a heartbeat has joined and is connected.
-        State::Degraded => component.name != UPLINK_COMPONENT && component.reason != NOT_JOINED,
+        State::Degraded => !check.id.is(Check::Uplink) && !check.id.is(Check::Enrollment),
         State::Failed => true,
     }
 }
 
-fn unhealthy_components() -> Vec<v1::Component> {
+fn unhealthy_checks() -> Vec<v1::Check> {
     components()
-        .all()
+        .checks()
         .into_iter()
         .filter(is_current_problem)
-        .map(|component| v1::Component {
-            name: component.name,
-            has_failed: component.state == State::Failed,
-            reason: component.reason,
-            since_unix_millis: component.since_ms,
+        .map(|check| v1::Check {
+            name: check.id.name,
+            subject: check.id.subject,
+            has_failed: check.state == State::Failed,
+            reason: check.reason,
+            since_unix_millis: check.since_ms,
         })
         .collect()
 }
@@ -303,8 +302,8 @@ fn unhealthy_components() -> Vec<v1::Component> {
 fn repeat_heartbeat(
     (sent_at, heartbeat): &mut (Instant, v1::Heartbeat),
 ) -> Option<v1::ForwardRequest> {
-    let previous = std::mem::replace(&mut heartbeat.components, unhealthy_components());
-    if previous == heartbeat.components && sent_at.elapsed() < HEARTBEAT_AGE_MAX {
+    let previous = std::mem::replace(&mut heartbeat.checks, unhealthy_checks());
+    if previous == heartbeat.checks && sent_at.elapsed() < HEARTBEAT_AGE_MAX {
         return None;
     }
 
@@ -343,18 +342,18 @@ mod tests {
 
     #[test]
     fn heartbeat_omits_problems_that_connecting_has_solved() {
-        for (name, reason, is_reported) in [
-            ("certificate", "expires in 2 days", true),
-            ("certificate", NOT_JOINED, false),
-            (UPLINK_COMPONENT, "no contact", false),
+        for (check, reason, is_reported) in [
+            (Check::Certificate, "expires in 2 days", true),
+            (Check::Enrollment, "not joined", false),
+            (Check::Uplink, "no contact", false),
         ] {
-            let component = Component {
-                name: name.to_owned(),
+            let result = CheckResult {
+                id: check.into(),
                 state: State::Degraded,
                 reason: reason.to_owned(),
                 since_ms: 0,
             };
-            assert_eq!(is_current_problem(&component), is_reported, "{reason}");
+            assert_eq!(is_current_problem(&result), is_reported, "{reason}");
         }
     }
 }

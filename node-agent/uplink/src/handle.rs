@@ -106,8 +106,9 @@ impl UplinkHandle {
         self.status.lock().clone()
     }
 
-    /// Returns the certificate's health state and the reason for it.
-    pub fn certificate_health(&self) -> (State, String) {
+    /// Returns the certificate's health state and the reason for it, or `None` if the agent hasn't
+    /// joined yet.
+    pub fn certificate_health(&self) -> Option<(State, String)> {
         self.certificate.health()
     }
 

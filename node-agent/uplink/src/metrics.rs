@@ -11,9 +11,6 @@ use tiercel_detection::OutputContext;
 
 use super::spool::{SkipReason, SpoolCounts};
 
-/// The name of the uplink's health component.
-pub const UPLINK_COMPONENT: &str = "uplink";
-
 /// The internal rule for reporting alerts that were lost because an earlier run couldn't write them
 /// to disk.
 const ALERTS_LOST_RULE: &str = "Tiercel internal: alerts lost";

@@ -46,8 +46,6 @@ const EXPIRED_BACKOFF_MAX: Duration = Duration::from_secs(30);
 /// How long an aggregator may take to respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub(super) const NOT_JOINED: &str = "the agent has not joined yet; alerts are queued in the spool";
-
 const JOIN_HINT: &str = "run `tiercel-agent join` with a new token to get a new certificate";
 
 /// The agent's certificate and the result of its last renewal. Clones share the same state.
@@ -71,10 +69,12 @@ impl Certificate {
         }
     }
 
-    /// Returns the certificate's health state and the reason for it.
-    pub(super) fn health(&self) -> (State, String) {
+    /// Returns the certificate's health state and the reason for it, or `None` if the agent hasn't
+    /// joined yet.
+    pub(super) fn health(&self) -> Option<(State, String)> {
         let Some(credentials) = self.credentials.get() else {
-            return self.health_without_credentials();
+            let error = Credentials::load(self.required_files.clone()?, Role::Agent).err()?;
+            return Some((State::Failed, error.to_string()));
         };
         let renewal_error = self.renewal_error.lock();
         let identity = credentials.identity();
@@ -88,7 +88,7 @@ impl Certificate {
             hours => format!("certificate expires in {} days", hours / 24),
         };
 
-        match (credentials.verify(None), &*renewal_error) {
+        let health = match (credentials.verify(None), &*renewal_error) {
             (Err(_), Some(error)) if remaining.is_zero() => (
                 State::Failed,
                 format!("{expiry} and could not be renewed: {error}; {JOIN_HINT}"),
@@ -110,15 +110,8 @@ impl Certificate {
                 format!("certificate is for {name}, which does not match `node.cluster`"),
             ),
             (Ok(()), _) => (State::Ok, "valid".to_owned()),
-        }
-    }
-
-    fn health_without_credentials(&self) -> (State, String) {
-        let files = self.required_files.clone();
-        match files.map(|files| Credentials::load(files, Role::Agent)) {
-            Some(Err(error)) => (State::Failed, error.to_string()),
-            Some(Ok(_)) | None => (State::Degraded, NOT_JOINED.to_owned()),
-        }
+        };
+        Some(health)
     }
 
     fn set_renewal_error(&self, error: Option<String>) {

@@ -714,7 +714,7 @@ impl Worker {
                 })
                 .collect(),
             // Filled in by the connection.
-            components: Vec::new(),
+            checks: Vec::new(),
             addresses: self.node_addresses.get(Instant::now()),
             bundle: self.bundle_status.borrow().clone(),
         }

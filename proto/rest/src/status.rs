@@ -67,8 +67,10 @@ string_enum! {
 #[serde(default)]
 pub struct Component {
     /// The component name. Examples are `commits`, `disk`, `clock`, `history`, `backups` and
-    /// `receiver/NAME` on aggregators, and `detect` and `rules` on agents.
+    /// `receiver/NAME` on aggregators, and `capture` and `rules` on agents.
     pub name: String,
+    /// The name without its `/NAME`. Absent if the component is from a later release.
+    pub kind: Option<String>,
     /// ID of the member that the component belongs to. Absent for cluster-wide components, such as
     /// receivers.
     pub member: Option<u64>,

@@ -22,22 +22,22 @@ use super::image::{self, IMAGE};
 const TEST: &str = "agent_faults_are_reported_until_recovery";
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Pairs of a thread to pause and the component that fails as a result. Each pair gets its own
+/// A thread to pause, and the component and check that fail as a result. Each row gets its own
 /// agent, named after the thread.
-const THREAD_FAULTS: [(&str, &str); 4] = [
-    ("capture", "capture_loop"),
-    ("detect", "detect"),
-    ("self-protection", "self_protection"),
-    ("uplink-spool", "uplink"),
+const THREAD_FAULTS: [(&str, &str, &str); 4] = [
+    ("capture", "pipeline", "capture_loop"),
+    ("detect", "pipeline", "detect"),
+    ("self-protection", "pipeline", "self_protection_loop"),
+    ("uplink-spool", "uplink", "uplink"),
 ];
 
-/// The components that depend on an external data source. They are all degraded simultaneously on
-/// one agent, named `sources`.
-const SOURCE_COMPONENTS: [&str; 4] = [
-    "container_runtime",
-    "kubernetes_api",
-    "name_service",
-    "rules",
+/// The components and checks that depend on an external data source. They are all degraded
+/// simultaneously on one agent, named `sources`.
+const SOURCE_CHECKS: [(&str, &str); 4] = [
+    ("metadata", "container_runtime"),
+    ("metadata", "kubernetes_api"),
+    ("metadata", "name_service"),
+    ("rules", "rules"),
 ];
 
 const RULE: &str = "- {rule: Sleep, desc: d, condition: evt.type = execve and proc.args = 0.25, priority: NOTICE, \
@@ -58,14 +58,14 @@ context.load_cert_chain(*sys.argv[2:])
 server.socket = context.wrap_socket(server.socket, server_side=True)
 server.serve_forever()"#;
 
-/// Waits until the cluster reports each (agent, component, state), both in its agent list and as an
-/// alert.
-fn wait_for_states(cluster: &Cluster, expected: &[(&str, &str, &str)]) {
+/// Waits until the cluster reports each (agent, component, check, state), both in its agent list
+/// and as an alert.
+fn wait_for_states(cluster: &Cluster, expected: &[(&str, &str, &str, &str)]) {
     let (started, mut pending) = (Instant::now(), expected.to_vec());
     let result = wait_for_success("the expected component states", TIMEOUT, || {
         std::thread::sleep(Duration::from_millis(500));
         let (agents, alerts) = (cluster.get(0, "/api/v1/agents")?, cluster.history(0)?);
-        pending.retain(|(name, component, state)| {
+        pending.retain(|(name, component, check, state)| {
             let agent = agents["agents"]
                 .as_array()
                 .unwrap()
@@ -81,16 +81,26 @@ fn wait_for_states(cluster: &Cluster, expected: &[(&str, &str, &str)]) {
             let matches_component = |alert: &Value| {
                 alert["hostname"] == *name && alert["output_fields"]["component.name"] == *component
             };
+            // A check that recovers before the component's others raises `partly recovered`.
+            let matches_check = |alert: &Value| {
+                matches_component(alert)
+                    && alert["rule"].as_str().unwrap().ends_with(state)
+                    && alert["output_fields"]["component.checks"]
+                        .as_array()
+                        .unwrap()
+                        .contains(&(*check).into())
+            };
 
             // A component that has recovered may be missing from the list.
             let is_reported = listed_component
                 .map_or(*state == "recovered", |listed| listed["state"] == *state)
                 && alerts
                     .iter()
-                    .any(|alert| alert["rule"] == rule && matches_component(alert));
+                    .any(|alert| alert["rule"] == rule && matches_component(alert))
+                && alerts.iter().any(matches_check);
             if is_reported {
                 println!(
-                    "{component:18} {state:10} after {:2}s",
+                    "{check:20} {state:10} after {:2}s",
                     started.elapsed().as_secs()
                 );
             }
@@ -193,7 +203,7 @@ fn agent_faults_are_reported_until_recovery() {
     // Only the `detect` agent reports to the watchdog.
     let systemd = format!("env WATCHDOG_USEC=120000000 NOTIFY_SOCKET={dir}/notify");
     let thread_agents = THREAD_FAULTS
-        .map(|(name, _)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
+        .map(|(name, ..)| start_agent(name, if name == "detect" { &systemd } else { "" }, &|_| ()));
 
     // Start a container that runs `sleep 0.25` in a loop, then pause Docker. The `sources` agent
     // starts afterward, so it first sees the container while the runtime is hung.
@@ -260,14 +270,15 @@ fn agent_faults_are_reported_until_recovery() {
     let paused: Vec<_> = thread_agents
         .iter()
         .zip(THREAD_FAULTS)
-        .map(|(agent, (thread, _))| agent.daemon().pause_thread(thread).unwrap())
+        .map(|(agent, (thread, ..))| agent.daemon().pause_thread(thread).unwrap())
         .collect();
 
     let expected_states = |thread_state, source_state| {
-        let thread_states = THREAD_FAULTS.map(|(name, component)| (name, component, thread_state));
+        let thread_states =
+            THREAD_FAULTS.map(|(name, component, check)| (name, component, check, thread_state));
         [
             thread_states,
-            SOURCE_COMPONENTS.map(|component| ("sources", component, source_state)),
+            SOURCE_CHECKS.map(|(component, check)| ("sources", component, check, source_state)),
         ]
         .concat()
     };

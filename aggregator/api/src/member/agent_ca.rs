@@ -143,7 +143,7 @@ impl AgentCa {
         Ok(ca.sign(&request(agent, times.validity()), signing_request)?)
     }
 
-    /// Returns the health of the `agent_ca` component, with a reason if it is degraded or failed.
+    /// Returns the result of the `agent_ca` check, with a reason if it is degraded or failed.
     pub fn health(&self) -> (State, String) {
         if let Err(error) = self.verified_ca() {
             let reason = format!(

@@ -10,6 +10,7 @@ use crate::resources::to_rest;
 pub(crate) fn describe(member: Option<MemberId>, component: &Component) -> rest::Component {
     rest::Component {
         name: component.name.clone(),
+        kind: component.kind.map(|kind| kind.name().to_owned()),
         member,
         state: to_rest::component_state(component.state),
         reason: component.reason.clone(),

@@ -1631,7 +1631,9 @@ async fn warns_about_unknown_matcher_labels() {
 #[tokio::test]
 async fn leaderless_member_is_live_but_not_ready() {
     let server = TestServer::with_alerts(0);
-    server.cluster.fail_component("commits", "no leader");
+    server
+        .cluster
+        .fail_check(tiercel_health::Check::Commits, "no leader");
     assert_eq!(
         server.get("/healthz").await,
         (StatusCode::OK, json!({"status": "ok"}))
@@ -1799,10 +1801,11 @@ async fn quarantined_member_serves_only_health_endpoints() {
     server.cluster.health.lock().unwrap().quarantine = Some("state diverged".to_owned());
     server
         .cluster
-        .fail_component("commits", "entries are pending");
-    server
-        .cluster
-        .fail_component("state", "this member is quarantined: state diverged");
+        .fail_check(tiercel_health::Check::Commits, "entries are pending");
+    server.cluster.fail_check(
+        tiercel_health::Check::State,
+        "this member is quarantined: state diverged",
+    );
     for path in [
         "/api/v1/counters?consistency=stale",
         "/api/v1/alerts",

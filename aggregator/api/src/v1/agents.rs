@@ -7,6 +7,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::Text;
+use tiercel_health::Component;
 use tiercel_rest as rest;
 use tiercel_state::{Agent, AgentState, UserAction, rfc3339};
 
@@ -50,7 +51,7 @@ impl<'a> ListedAgent<'a> {
     fn new(name: &'a str, agent: &'a Agent, differences: Vec<&'static str>) -> Self {
         let is_healthy = differences.is_empty()
             && agent.report.missing_hooks.is_empty()
-            && agent.report.components.is_empty();
+            && agent.report.checks.is_empty();
         Self {
             sort_key: SortKey {
                 state: agent.state,
@@ -226,8 +227,7 @@ fn to_rest_agent(
             .iter()
             .map(ToString::to_string)
             .collect(),
-        components: report
-            .components
+        components: Component::merge(&report.checks)
             .iter()
             .map(|component| components::describe(None, component))
             .collect(),

@@ -8,7 +8,7 @@ use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use tiercel_config::pluralize;
-use tiercel_health::RESTARTS_COMPONENT;
+use tiercel_health::Check;
 use tiercel_raft::{Backup, JoinToken, Member, MemberId, Operation, OperationError};
 use tiercel_rest::{
     BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
@@ -358,16 +358,14 @@ async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
 /// Returns a warning if any agent's last heartbeat had a problem with restarts, such as a crash loop.
 fn agent_restart_warning(state: &tiercel_state::State) -> Option<String> {
     let mut affected = state.agents().iter().filter_map(|(name, agent)| {
-        let mut components = agent.report.components.iter();
-        let restarts = components.find(|component| component.name == RESTARTS_COMPONENT)?;
+        let mut checks = agent.report.checks.iter();
+        let restarts = checks.find(|check| check.id.is(Check::Restarts))?;
         Some((name, &restarts.reason))
     });
 
     let (name, reason) = affected.next()?;
     let agents = pluralize(1 + affected.count(), "agent");
-    Some(format!(
-        "{RESTARTS_COMPONENT} of {agents}, including {name}: {reason}"
-    ))
+    Some(format!("crashes of {agents}, including {name}: {reason}"))
 }
 
 /// Returns a warning if any connected agent runs a different release than this member.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use axum::extract::State;
+use tiercel_health::{Check, Component};
 use tiercel_notify::{Receiver as _, Receivers};
 use tiercel_rest::{self as rest, LocalAttempts};
 use tiercel_state::{Change, rfc3339};
@@ -33,11 +34,9 @@ pub(crate) async fn list(
 
     let health = api.view.health();
     for receiver in &mut receivers {
-        let component = health
-            .components
-            .iter()
-            .find(|component| component.receiver() == Some(&receiver.name));
-        receiver.health = component.map(|component| components::describe(None, component));
+        let id = Check::Receiver.of(&receiver.name);
+        let component = Component::merge(health.checks.iter().filter(|check| check.id == id)).pop();
+        receiver.health = component.map(|component| components::describe(None, &component));
 
         // Archive errors aren't replicated, so take the last error from the health status.
         if let Some(health) = &receiver.health

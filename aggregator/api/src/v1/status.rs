@@ -41,7 +41,7 @@ pub(crate) async fn status(
     let components = health
         .all_components(status.member_id)
         .into_iter()
-        .map(|(member_id, component)| describe(member_id, component));
+        .map(|(member_id, component)| describe(member_id, &component));
 
     if !principal.access.scope.is_empty() {
         // Scoped users only see which kinds of components are unhealthy. Receiver names, reasons
@@ -127,14 +127,8 @@ pub(crate) async fn status(
 
 /// Hides a component's reason and reduces its name to its kind.
 fn redact(component: Component) -> Component {
-    let kind = component
-        .name
-        .split('/')
-        .next()
-        .unwrap_or_default()
-        .to_owned();
     Component {
-        name: kind,
+        name: component.kind.clone().unwrap_or_default(),
         reason: "ask an administrator".to_owned(),
         ..component
     }

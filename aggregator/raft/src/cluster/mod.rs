@@ -287,7 +287,7 @@ impl Cluster {
             checksums: divergence.checksums(),
             quarantine: divergence.quarantine_reason().map(str::to_owned),
             backups: self.local_backup_record(),
-            components: self.components().all(),
+            checks: self.components().checks(),
             missing_alerts: request
                 .with_history
                 .then(|| self.inner.state.sink.missing()),

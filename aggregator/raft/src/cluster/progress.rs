@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use tiercel_health::Check;
+
 use crate::cluster::Cluster;
 use crate::failure::Failure;
 use crate::lag::{LAG_MAX, Lag};
@@ -104,7 +106,7 @@ impl Cluster {
     /// Returns if a write fails.
     pub async fn probe_disk(self) -> Failure {
         loop {
-            self.components().record_progress("disk", LAG_MAX);
+            self.components().record_progress(Check::Disk, LAG_MAX);
             tokio::time::sleep(INTERVAL).await;
 
             if let Err(error) = self.inner.log.probe().await {

@@ -4,7 +4,7 @@
 use std::time::{Duration, Instant};
 
 use humantime::format_duration;
-use tiercel_health::State;
+use tiercel_health::{Check, State};
 use tiercel_state::{TimeJump, UnixMillis, rfc3339};
 
 use crate::clock::{PendingJump, SLEW_DIVISOR, STEP_MS_MAX, wall_clock};
@@ -35,33 +35,33 @@ const CERTIFICATE_WARNING_MS: u64 = 30 * DAY_MS;
 /// round-trip time is added to the limit, because it bounds the measurement's accuracy.
 const CLOCK_SKEW_MAX: Duration = Duration::from_secs(1);
 
-/// A component's state and the reason for it.
+/// A check's state and the reason for it.
 type Verdict = (State, String);
 
 impl Cluster {
-    /// Updates the components that are cheap enough to check on every probe.
+    /// Runs the checks that are cheap enough to check on every probe.
     pub(crate) fn update_raft_components(&self) {
         let status = self.status();
         let is_verified = *self.inner.membership_verified.borrow();
 
-        self.set_component("state", check_state(self.quarantine_reason()));
-        self.set_component("member", check_membership(&status, is_verified));
-        self.set_component(
-            "commits",
+        self.set_check(Check::State, check_state(self.quarantine_reason()));
+        self.set_check(Check::Membership, check_membership(&status, is_verified));
+        self.set_check(
+            Check::Commits,
             check_commits(&status, self.time_without_commit(&status)),
         );
     }
 
-    /// Updates every component in this module.
+    /// Runs every check in this module.
     pub(crate) fn update_components(&self) {
         self.update_raft_components();
-        self.set_component("disk", check_disk(self.inner.disk_trend.usage().space));
+        self.set_check(Check::Disk, check_disk(self.inner.disk_trend.usage().space));
 
         let wall = wall_clock();
         let expires_at = UnixMillis::from(self.inner.credentials.not_after());
         let remaining_ms = expires_at.since_ms(wall);
-        self.set_component(
-            "certificate",
+        self.set_check(
+            Check::Certificate,
             check_certificate(remaining_ms, self.certificate_error()),
         );
 
@@ -70,13 +70,16 @@ impl Cluster {
         let slowest = responses.map(|probe| probe.round_trip).max();
         let tolerance = CLOCK_SKEW_MAX + slowest.unwrap_or_default();
         let wall_time = self.wall_time();
-        self.set_component("clock", check_clock(wall_clock(), wall_time, tolerance));
+        self.set_check(
+            Check::Clock,
+            check_clock(wall_clock(), wall_time, tolerance),
+        );
 
         let now = self.now();
         let pending_jump = self.clock().pending_jump(Instant::now());
         let unconfirmed_jump = self.read(|state| state.time_jump(now));
-        self.set_component(
-            "time",
+        self.set_check(
+            Check::ClusterTime,
             check_cluster_time(now, wall_time, pending_jump, unconfirmed_jump),
         );
 
@@ -86,11 +89,11 @@ impl Cluster {
         } else {
             State::Degraded
         };
-        self.set_component(super::MEMBERS_COMPONENT, (state, warnings.join("; ")));
+        self.set_check(Check::Members, (state, warnings.join("; ")));
     }
 
-    fn set_component(&self, name: &str, (state, reason): Verdict) {
-        self.components().set(name, state, &reason);
+    fn set_check(&self, check: Check, (state, reason): Verdict) {
+        self.components().set(check, state, &reason);
     }
 
     /// Returns how long the applied index has been stuck while entries were waiting to be applied.

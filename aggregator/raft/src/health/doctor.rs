@@ -5,7 +5,7 @@ use crate::cluster::follower::describe_lost_commit;
 use crate::cluster::status::{ClusterStatus, MemberStatus};
 use crate::health::addresses::ingest_warnings;
 use crate::health::state_difference::find_difference;
-use crate::health::{MEMBERS_COMPONENT, describe_component, merge_components};
+use crate::health::{checks_by_owner, describe_component, merge_components};
 use crate::lag::Lag;
 use crate::membership::bootstrap::{Decision, decide};
 use crate::protocol::peer_info::PeerInfo;
@@ -14,7 +14,7 @@ use crate::quorum::{describe_fault_tolerance, majority};
 use crate::transport::probe::{PeerStatus, other_members, probe_peers};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-use tiercel_health::State;
+use tiercel_health::{ComponentKind, State};
 
 /// The cluster timeouts that latency warnings are based on.
 #[derive(Debug, Clone, Copy)]
@@ -96,7 +96,7 @@ impl Cluster {
     }
 
     /// Returns warnings for every member, including this one, given a round of peer probes. The
-    /// [`MEMBERS_COMPONENT`] reports these warnings as the reason for being degraded.
+    /// `members` component reports these warnings as the reason for being degraded.
     pub(super) fn cluster_warnings(
         &self,
         mut probes: BTreeMap<MemberId, PeerStatus>,
@@ -276,7 +276,7 @@ fn version_warning(probes: &BTreeMap<MemberId, PeerStatus>) -> Option<String> {
     ))
 }
 
-/// Returns a warning for each unhealthy component. Skips the [`MEMBERS_COMPONENT`], which only
+/// Returns a warning for each unhealthy component. Skips the `members` component, which only
 /// repeats the warnings that `cluster_warnings` produced for an earlier probe round.
 fn component_warnings(
     probes: &BTreeMap<MemberId, PeerStatus>,
@@ -284,7 +284,7 @@ fn component_warnings(
 ) -> Vec<String> {
     let members = probes
         .iter()
-        .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.components)));
+        .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.checks)));
     // Only the leader sends notifications, so take the health of the receivers from the leader if
     // it responded.
     let leader = members
@@ -292,12 +292,12 @@ fn component_warnings(
         .map(|(id, _)| id)
         .find(|id| status.leader == Some(*id));
 
-    merge_components(members, leader.unwrap_or(status.member_id))
+    merge_components(checks_by_owner(members, leader.unwrap_or(status.member_id)))
         .into_iter()
         .filter(|(_, component)| {
-            component.state != State::Ok && component.name != MEMBERS_COMPONENT
+            component.state != State::Ok && component.kind != Some(ComponentKind::Members)
         })
-        .map(|(id, component)| describe_component(id, component))
+        .map(|(id, component)| describe_component(id, &component))
         .collect()
 }
 
@@ -340,6 +340,7 @@ fn latency_warnings(
 
 #[cfg(test)]
 mod tests {
+    use tiercel_health::{Check, CheckResult};
     use tiercel_proto::error::{ErrorCode, WireError};
 
     use super::*;
@@ -506,8 +507,8 @@ mod tests {
         // fails on both is reported once.
         probes.get_mut(&2).unwrap().response =
             Err(WireError::new(ErrorCode::Unavailable, "connection refused"));
-        let failed = |name: &str| tiercel_health::Component {
-            name: name.to_owned(),
+        let failed = |id| CheckResult {
+            id,
             state: State::Failed,
             reason: "no space left".to_owned(),
             since_ms: 0,
@@ -518,14 +519,16 @@ mod tests {
             .response
             .as_mut()
             .unwrap()
-            .components = vec![failed("receiver/file")];
+            .checks = vec![failed(Check::Receiver.of("file"))];
         probes
             .get_mut(&3)
             .unwrap()
             .response
             .as_mut()
             .unwrap()
-            .components = ["backups", "receiver/file"].map(failed).into();
+            .checks = [Check::Backups.into(), Check::Receiver.of("file")]
+            .map(failed)
+            .into();
         assert_warnings(
             &probes,
             &[
@@ -540,7 +543,7 @@ mod tests {
         probes
             .values_mut()
             .flat_map(|peer| &mut peer.response)
-            .for_each(|info| info.components.clear());
+            .for_each(|info| info.checks.clear());
         assert_warnings(
             &probes,
             &[

@@ -13,11 +13,8 @@ use crate::protocol::peer_info::BackupRecord;
 use crate::protocol::types::MemberId;
 use crate::transport::probe::PeerStatus;
 use std::collections::BTreeMap;
-use tiercel_health::Component;
+use tiercel_health::{Check, CheckResult, Component};
 use tiercel_state::{UnixMillis, rfc3339};
-
-/// The name of the cluster-wide component that reports which members need attention.
-pub const MEMBERS_COMPONENT: &str = "members";
 
 /// This member's health and its view of its peers.
 #[derive(Debug, Clone, PartialEq)]
@@ -32,39 +29,58 @@ pub struct Health {
     pub backups: Option<BackupRecord>,
     /// The latest probe result for each peer.
     pub peers: BTreeMap<MemberId, PeerStatus>,
-    /// This member's components, plus the cluster-wide ones.
-    pub components: Vec<Component>,
+    /// This member's checks, plus the cluster-wide ones.
+    pub checks: Vec<CheckResult>,
 }
 
 impl Health {
-    /// Returns the components of every reachable member, paired with the member's ID. Cluster-wide
-    /// components, such as receivers, are listed once with no ID.
-    pub fn all_components(&self, local_id: MemberId) -> Vec<(Option<MemberId>, &Component)> {
+    /// Returns this member's components, plus the cluster-wide ones.
+    pub fn components(&self) -> Vec<Component> {
+        Component::merge(&self.checks)
+    }
+
+    /// Returns the checks of every reachable member, by member ID. Cluster-wide checks have no ID.
+    pub fn all_checks(&self, local_id: MemberId) -> ChecksByOwner<'_> {
         let peers = self
             .peers
             .iter()
-            .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.components)));
-        merge_components(peers.chain([(local_id, &self.components)]), local_id)
+            .filter_map(|(id, peer)| Some((*id, &peer.response.as_ref().ok()?.checks)));
+        checks_by_owner(peers.chain([(local_id, &self.checks)]), local_id)
+    }
+
+    /// Returns the components of every reachable member, paired with the member's ID. Cluster-wide
+    /// components, such as receivers, are listed once with no ID.
+    pub fn all_components(&self, local_id: MemberId) -> Vec<(Option<MemberId>, Component)> {
+        merge_components(self.all_checks(local_id))
     }
 }
 
-/// Lists every member's components, paired with the member's ID. All members report the
-/// cluster-wide components, so these are taken only from `reporter` and listed with no ID.
-fn merge_components<'a>(
-    members: impl Iterator<Item = (MemberId, &'a Vec<Component>)>,
+/// Checks by member ID, or under `None` if they are cluster-wide.
+type ChecksByOwner<'a> = BTreeMap<Option<MemberId>, Vec<&'a CheckResult>>;
+
+/// All members run the cluster-wide checks, so these are taken only from `reporter`.
+fn checks_by_owner<'a>(
+    members: impl Iterator<Item = (MemberId, &'a Vec<CheckResult>)>,
     reporter: MemberId,
-) -> Vec<(Option<MemberId>, &'a Component)> {
-    let mut all = Vec::new();
-    for (member_id, components) in members {
-        for component in components {
-            if !component.is_cluster_wide() {
-                all.push((Some(member_id), component));
+) -> ChecksByOwner<'a> {
+    let mut all = ChecksByOwner::new();
+    for (member_id, checks) in members {
+        for check in checks {
+            if !check.id.check().is_some_and(Check::is_cluster_wide) {
+                all.entry(Some(member_id)).or_default().push(check);
             } else if member_id == reporter {
-                all.push((None, component));
+                all.entry(None).or_default().push(check);
             }
         }
     }
     all
+}
+
+fn merge_components(checks: ChecksByOwner<'_>) -> Vec<(Option<MemberId>, Component)> {
+    checks
+        .into_iter()
+        .flat_map(|(owner, checks)| std::iter::repeat(owner).zip(Component::merge(checks)))
+        .collect()
 }
 
 /// Returns a human-readable summary, such as `history of member 2: failed since TIME: no space
@@ -75,6 +91,7 @@ pub fn describe_component(member_id: Option<MemberId>, component: &Component) ->
         state,
         reason,
         since_ms,
+        ..
     } = component;
     let owner = member_id
         .map(|id| format!(" of member {id}"))
@@ -99,7 +116,7 @@ impl Cluster {
             quarantine: self.quarantine_reason().map(str::to_owned),
             backups: self.local_backup_record(),
             peers: self.peer_statuses(),
-            components: self.components().all(),
+            checks: self.components().checks(),
         }
     }
 }

@@ -11,11 +11,8 @@ use crate::protocol::peer_info::{MembershipStatus, PeerInfo};
 use crate::protocol::types::{Member, MemberId};
 use crate::quorum;
 use openraft::ChangeMembers;
-use tiercel_health::State;
+use tiercel_health::{Check, State};
 use tiercel_state::{Author, Change};
-
-/// The health component of a member that issues its own certificate.
-pub const RENEWAL_COMPONENT: &str = "renewal";
 
 /// Timeout for probing the new address.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -165,8 +162,8 @@ impl Cluster {
 }
 
 fn issues_own_certificate(peer: &PeerInfo) -> bool {
-    let mut components = peer.components.iter();
-    components.any(|component| component.name == RENEWAL_COMPONENT && component.state == State::Ok)
+    let mut checks = peer.checks.iter();
+    checks.any(|check| check.id.is(Check::Renewal) && check.state == State::Ok)
 }
 
 /// Fails if a member other than `member_id` has one of these addresses.

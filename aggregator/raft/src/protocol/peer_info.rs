@@ -9,7 +9,7 @@ use crate::lag::Lag;
 use crate::protocol::types::{Member, MemberId};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tiercel_health::Component;
+use tiercel_health::CheckResult;
 use tiercel_proto::error::{ErrorCode, WireError};
 use tiercel_state::UnixMillis;
 use uuid::Uuid;
@@ -99,7 +99,7 @@ pub struct PeerInfo {
     #[serde(default)]
     pub backups: Option<BackupRecord>,
     #[serde(default)]
-    pub components: Vec<Component>,
+    pub checks: Vec<CheckResult>,
     /// The numbers of the alerts that the cluster accepted but that are missing from this member's
     /// history. `None` if they weren't requested or the member's release doesn't report them.
     #[serde(default)]

@@ -119,7 +119,8 @@ fn agent_input(g: &mut Generator, alerts: Vec<Alert>) -> Input {
             class: g.text(),
             dropped: g.unsigned(),
         }),
-        components: g.list(1, |g| v1::Component {
+        checks: g.list(1, |g| v1::Check {
+            subject: g.text(),
             name: g.text(),
             has_failed: g.chance(50),
             reason: g.text(),

@@ -10,9 +10,6 @@ use crate::{
     StoredAlert, UnixMillis, UserActionError,
 };
 
-/// The origin name for incidents about two machines sharing an agent certificate.
-const STOLEN_CERTIFICATE_ORIGIN: &str = "component identity";
-
 impl State {
     /// Applies a user's decision to the incidents atomically. Returns the audit log entry, or
     /// `None` if nothing changed.
@@ -164,9 +161,10 @@ impl State {
             .iter()
             .filter(|incident| {
                 let origin = &incident.origin;
+                let outage = incident.outage.as_ref();
                 origin.kind == OriginKind::Component
                     && origin.host == *agent
-                    && &*origin.name != STOLEN_CERTIFICATE_ORIGIN
+                    && outage.is_none_or(|outage| outage.resolves_automatically)
                     && !incident.status.is_closed()
             })
             .map(|incident| SeenIncident {

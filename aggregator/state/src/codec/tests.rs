@@ -5,7 +5,7 @@ use std::fs;
 use std::path::PathBuf;
 
 use serde_reflection::{Samples, Tracer, TracerConfig};
-use tiercel_health::Component;
+use tiercel_health::{Check, CheckResult};
 use tiercel_proto::envelope::Lane;
 use tiercel_proto::response::{self, Action, Outcome, Requester};
 use tiercel_tls::ClientRole;
@@ -164,8 +164,8 @@ fn commands() -> Vec<Command> {
         && let AgentChange::Heartbeat(report) = &mut agents.updates[0].change
     {
         let state = tiercel_health::State::Failed;
-        report.components.push(Component {
-            name: "detect".into(),
+        report.checks.push(CheckResult {
+            id: Check::Detect.into(),
             state,
             reason: "stalled".into(),
             since_ms: 9,
@@ -231,6 +231,11 @@ fn commands() -> Vec<Command> {
         && let Item::Alert(alert) = &mut admission.batches[0].items[0]
     {
         alert.exec = variants().pop();
+        alert.outage = Some(Box::new(ReportedOutage {
+            member: Some(2),
+            checks: vec![(Check::Disk.into(), tiercel_health::State::Failed)],
+            resolves_automatically: true,
+        }));
     }
 
     let others = [

@@ -8,7 +8,7 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
-use tiercel_health::Component;
+use tiercel_health::CheckResult;
 
 use crate::{Policy, StoredAlert, UnixMillis};
 
@@ -50,8 +50,8 @@ pub struct AgentReport {
     pub dropped_by_class: BTreeMap<Text, u64>,
     /// Alerts raised.
     pub alerts: u64,
-    /// The agent's unhealthy components.
-    pub components: Vec<Component>,
+    /// The agent's unhealthy checks.
+    pub checks: Vec<CheckResult>,
     /// The node's IP addresses, used to trace a login back to the node it came from.
     pub addresses: Vec<Text>,
     /// Whether the agent runs in the same Kubernetes cluster as the aggregators.
@@ -80,9 +80,9 @@ pub enum Presence {
     Stopping(StopCause),
     /// The node itself, not just the agent, has stopped responding since the last heartbeat.
     Vanished,
-    /// The member rejected the agent's certificate. The [`Component`] gives the reason, and
+    /// The member rejected the agent's certificate. The [`CheckResult`] gives the reason, and
     /// [`HeartbeatReport::report`] is empty.
-    Rejected(Component),
+    Rejected(CheckResult),
 }
 
 impl Presence {
@@ -248,9 +248,9 @@ pub enum AgentChange {
         /// state has changed since then.
         previous_state: AgentState,
     },
-    /// A member rejected a disconnected agent's certificate. The [`Component`] gives the reason and
+    /// A member rejected a disconnected agent's certificate. The [`CheckResult`] gives the reason and
     /// how to fix the problem.
-    Rejected(Component),
+    Rejected(CheckResult),
     /// Kubernetes removed the node, so the agent is removed too.
     NodeRemoved,
 }
@@ -315,7 +315,7 @@ impl Agents {
         {
             agent.state = AgentState::Pending;
             agent.last_heartbeat_at = now;
-            agent.report.components.clear();
+            agent.report.checks.clear();
         }
     }
 
@@ -403,7 +403,7 @@ impl Agents {
                     .as_ref()
                     .is_none_or(|agent| agent.state != AgentState::Rejected);
                 let report = AgentReport {
-                    components: vec![reason],
+                    checks: vec![reason],
                     ..existing
                         .map(|agent| agent.report.clone())
                         .unwrap_or_default()

@@ -517,6 +517,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
         incident_group: IncidentGroupKey(hash(&format!("{origin}/{name}"))),
         tactics: Tactics::default(),
         is_recovery: false,
+        outage: None,
         fingerprint: Fingerprint(hash(&format!("{origin_name}/{activity}"))),
         spread_key: SpreadKey(hash(&format!("{origin}/{activity}"))),
         targets: receivers

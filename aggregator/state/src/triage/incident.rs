@@ -15,6 +15,7 @@ use tiercel_proto::response::Record;
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
+use crate::triage::outage::ReportedOutage;
 use crate::{
     Attribution, Audience, Author, AuthorKind, Classification, Decision, IncidentEvent,
     IncidentStatus, LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
@@ -139,6 +140,9 @@ pub struct Incident {
     /// At most one entry per configured receiver.
     #[serde(rename = "23")]
     pub(crate) recipients: Vec<Recipient>,
+    /// What the latest alert reported, if the incident is about a component's health.
+    #[serde(rename = "24")]
+    pub outage: Option<Box<ReportedOutage>>,
 }
 
 /// A receiver that has a delivered or pending notification about an incident.
@@ -308,6 +312,7 @@ impl Incident {
             extra_occurrences: PersistentMap::default(),
             has_unreported_findings: false,
             recipients: Vec::new(),
+            outage: None,
         };
         quotas.charge(sender, incident.base_bytes());
         incident
@@ -356,6 +361,9 @@ impl Incident {
         self.priority = self.priority.most_severe(alert.priority);
         self.tactics = self.tactics.union(alert.tactics);
         self.alerts += 1;
+        if alert.outage.is_some() {
+            self.outage.clone_from(&alert.outage);
+        }
         self.extend_lifetime(now, dedup_window_ms);
 
         self.add_contributor(sender, alert.priority, quotas);

@@ -5,4 +5,5 @@ pub(crate) mod decision;
 pub(crate) mod finding;
 pub(crate) mod incident;
 pub(crate) mod incidents;
+pub(crate) mod outage;
 pub(crate) mod recent_execs;

@@ -5,6 +5,7 @@ use std::fs;
 use axum::Router;
 use axum::http::{HeaderMap, StatusCode, Uri};
 use serde_json::{Value, json};
+use tiercel_health::Check;
 use tiercel_tls::ClientRole;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
@@ -106,10 +107,10 @@ fn only_admins_see_what_a_receiver_echoes() {
         let mut agent = Agent::connect(&harness, 1, "web-1").await.unwrap();
         assert_eq!(agent.send(1, &["shell"]).await, BatchResponse::Ack(1));
         wait_until("every receiver to fail", || {
-            let components = cluster.components().all();
-            let failed = components
+            let checks = cluster.components().checks();
+            let failed = checks
                 .iter()
-                .filter(|component| component.receiver().is_some() && !component.reason.is_empty());
+                .filter(|check| check.id.is(Check::Receiver) && !check.reason.is_empty());
             let stored_errors = cluster.read(|state| state.last_errors().len());
             (failed.count() == 4 && stored_errors == 2).then_some(())
         })

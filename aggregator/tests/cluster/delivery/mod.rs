@@ -6,6 +6,7 @@ mod echoed_secrets;
 use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::SharedConfig;
+use tiercel_health::Check;
 use tiercel_notify::Receivers;
 use tiercel_state::{Command, Content, Counters, FailureReason, Route, State};
 
@@ -296,13 +297,13 @@ async fn send_with_scripts(
 
 async fn wait_for_egress_report(harness: &Harness, leader: u64) {
     let egress = wait_until("the leader to report its egress", || {
-        let mut components = harness
+        let mut checks = harness
             .member(leader)
             .cluster
             .components()
-            .all()
+            .checks()
             .into_iter();
-        components.find(|component| component.name == "egress" && !component.reason.is_empty())
+        checks.find(|check| check.id.is(Check::Egress) && !check.reason.is_empty())
     })
     .await;
     let expected = format!("aggregator-{leader} cannot reach `hook`");

@@ -34,11 +34,7 @@ function healthBadge(components: Status["components"]) {
   );
 }
 
-/**
- * Returns whether a component is a receiver. These components are named `receiver/NAME`, or just
- * `receiver` if the current user has a scope.
- */
-const isReceiver = ({ name }: Status["components"][number]) => name.split("/")[0] === "receiver";
+const isReceiver = ({ kind }: Status["components"][number]) => kind === "receiver";
 
 export function Header() {
   // Only the counts are needed, not the agent list.

@@ -26,7 +26,7 @@ use std::time::Duration;
 
 use aya::maps::Map;
 use aya::{Btf, Ebpf, EbpfLoader};
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_health::LOSS_WARNING_DURATION;
 
 pub use bpf_objects::BpfObjects;
@@ -453,7 +453,7 @@ impl Source for KernelSource {
         if let Err(error) = self.update_drops() {
             let reason = format!("failed to count dropped events: {error:#}");
             tracing::error!("{reason}");
-            components().warn("capture", &reason, LOSS_WARNING_DURATION);
+            components().warn(Check::Capture, &reason, LOSS_WARNING_DURATION);
         }
         DropReport {
             malformed: self.ring_buffers.malformed(),

@@ -21,7 +21,7 @@ use serde::de::DeserializeOwned;
 use super::lookup::{AnyLookup, Lookup};
 use super::serve::Role;
 use super::worker::{Supervisor, Worker};
-use crate::health::{components, report_problem};
+use crate::health::{Check, components, report_problem};
 use crate::metrics::counter_with;
 use crate::time_budget::TimeBudget;
 
@@ -183,7 +183,7 @@ impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
             )
             .increment(1);
             components().warn(
-                "lookups",
+                Check::Lookups,
                 "lookups are too slow, so events may be missing names",
                 HEALTH_WARNING_TTL,
             );
@@ -243,7 +243,7 @@ pub fn reset_budget() {
     pool().budget = TimeBudget::FULL;
 }
 
-/// Updates the `lookups` health component.
+/// Updates the `lookups` health check.
 pub fn report_health() {
     let stuck_names: BTreeSet<_> = pool().stuck.iter().map(|stuck| stuck.name).collect();
     let stuck = Vec::from_iter(stuck_names).join(", ");
@@ -260,5 +260,5 @@ pub fn report_health() {
     } else {
         pool().capability_warning.map(str::to_owned)
     };
-    report_problem("lookups", problem);
+    report_problem(Check::Lookups, problem);
 }

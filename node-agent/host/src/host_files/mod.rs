@@ -16,6 +16,7 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{LazyLock, OnceLock};
 
+use crate::health::{Check, report_problem};
 use nix::fcntl::{OFlag, OpenHow, ResolveFlag, openat2};
 
 pub use cgroup_roots::cgroup_roots;
@@ -117,7 +118,7 @@ pub fn check_access() {
         .iter()
         .any(|name| std::env::var_os(name).is_some())
     {
-        crate::health::report_problem("host_files", Some(PROBLEM.to_owned()));
+        report_problem(Check::HostFiles, Some(PROBLEM.to_owned()));
     } else if ["/.dockerenv", "/run/.containerenv"]
         .iter()
         .any(|marker| Path::new(marker).exists())

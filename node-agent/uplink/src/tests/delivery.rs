@@ -227,7 +227,10 @@ async fn certificate_is_renewed_before_it_expires() {
     };
     wait_until("the renewal", || days_left() == 89).await;
     wait_until("a healthy certificate", || {
-        agent.certificate_health().0 == tiercel_health::State::Ok
+        matches!(
+            agent.certificate_health(),
+            Some((tiercel_health::State::Ok, _))
+        )
     })
     .await;
 }
@@ -507,7 +510,7 @@ async fn agent_starts_and_reports_missing_certificate() {
     let setup = Setup::new();
     let mut config = setup.config(&["127.0.0.1:1"]);
     config.tls.certificate = Path::new("/nonexistent.pem").to_owned();
-    let (state, error) = start(config, None).unwrap().certificate_health();
+    let (state, error) = start(config, None).unwrap().certificate_health().unwrap();
     assert_eq!(state, tiercel_health::State::Failed);
     assert!(
         error.starts_with("failed to read certificate /nonexistent.pem: "),

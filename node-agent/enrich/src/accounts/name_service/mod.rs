@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use rustc_hash::FxHashMap;
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::helper::{Role, Worker};
 use tiercel_agent_host::metrics::counter_with;
 use tiercel_detection::event::User;
@@ -132,7 +132,7 @@ impl NameService {
 
             let error = response.as_ref().err();
             let problem = error.map(|error| format!("user names may be missing: {error}"));
-            report_problem("name_service", problem);
+            report_problem(Check::NameService, problem);
 
             let result = match &response {
                 Ok(Some(_)) => "found",

@@ -8,13 +8,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, anyhow};
 use rustc_hash::FxHashMap;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_detection::event::KubernetesObject;
 use tiercel_http_client::header::ACCEPT;
 use tiercel_http_client::{HttpClient, StatusCode, SummarizedError, read_text, summarize_error};
 
 use super::pods::SharedPods;
-use super::server::{ApiServer, COMPONENT};
+use super::server::ApiServer;
 use super::types::{Metadata, Object, OwnerReference};
 use super::watcher::client;
 use crate::containers::describe::convert_labels;
@@ -117,7 +117,7 @@ pub(in crate::containers) async fn track_owners(server: ApiServer, pods: SharedP
         };
         if let Some(error) = error {
             components().warn(
-                COMPONENT,
+                Check::KubernetesApi,
                 &format!("pod owners may be missing: {error}"),
                 CHECK_INTERVAL + TIMEOUT * 2,
             );

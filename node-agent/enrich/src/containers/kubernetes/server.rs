@@ -4,9 +4,6 @@ use std::path::PathBuf;
 
 use tiercel_http_client::Url;
 
-/// The API server's component name in the agent's health report.
-pub(super) const COMPONENT: &str = "kubernetes_api";
-
 /// API server connection settings. The defaults are the in-cluster address and credentials that
 /// Kubernetes provides to every pod.
 #[derive(Debug, Clone, PartialEq, Eq)]

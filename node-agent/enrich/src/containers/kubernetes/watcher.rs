@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use tiercel_agent_host::health::report_problem;
+use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_http_client::{
     HttpClient, HttpOptions, Response, StatusCode, read_text, summarize_error,
 };
 use tracing::{info, warn};
 
 use super::pods::SharedPods;
-use super::server::{ApiServer, COMPONENT};
+use super::server::ApiServer;
 use super::types::{Object, PodList, WatchEvent};
 
 /// Timeout for receiving a response, and for reading the pod list.
@@ -45,7 +45,7 @@ pub(in crate::containers) async fn watch(server: ApiServer, pods: SharedPods) {
             let error = format!("{error:#}");
             warn!(error, server = %server.url, retry_s = delay.as_secs(), "failed to watch pods on this node, retrying");
             report_problem(
-                COMPONENT,
+                Check::KubernetesApi,
                 Some(format!("failed to watch pods on this node: {summary}")),
             );
         }
@@ -92,7 +92,7 @@ async fn list_and_watch(
     );
     pods.lock().replace(list);
     pods.changed.notify_one();
-    report_problem(COMPONENT, None);
+    report_problem(Check::KubernetesApi, None);
     *listed = true;
 
     // The server closes each watch after `WATCH_SECONDS`. Resume from the last resource version so

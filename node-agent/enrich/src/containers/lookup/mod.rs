@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use std::{io, thread};
 
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_alert::Text;
 use tiercel_detection::event::{Container, ContainerSpec, KubernetesObject};
 use tokio::sync::{Semaphore, mpsc};
@@ -345,7 +345,7 @@ impl LookupContext {
         };
         if let Some(error) = error {
             components().warn(
-                "container_runtime",
+                Check::ContainerRuntime,
                 &format!("container names and images may be missing: {error}"),
                 HEALTH_WARNING_TTL,
             );

@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, bounded};
 use parking_lot::Mutex;
 use tiercel_agent_host::credentials::Credentials;
-use tiercel_agent_host::health::components;
+use tiercel_agent_host::health::{Check, components};
 use tiercel_agent_host::helper::{self, Worker};
 use tiercel_agent_host::metrics::counter_with;
 use tiercel_agent_host::time_budget::TimeBudget;
@@ -411,7 +411,7 @@ fn record_skipped(result: &'static str, purpose: Purpose) -> Sha256 {
     let reason = "some files were not hashed due to overload or a hung filesystem; alerts may be missing \
          hashes, and hash-based rules may miss programs";
     if purpose == Purpose::Detection {
-        components().warn("hashes", reason, HEALTH_WARNING_TTL);
+        components().warn(Check::Hashes, reason, HEALTH_WARNING_TTL);
     }
     record_unavailable(result, purpose)
 }
