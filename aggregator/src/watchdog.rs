@@ -6,15 +6,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_aggregator_config::Watchdog;
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{InternalRule, Priority, Text};
 use tiercel_raft::Cluster;
 use tiercel_state::{Command, Sender, StoredAlert, Target, UnixMillis, internal_alert};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
 use crate::ingest::Parser;
-
-const RULE: &str = "Tiercel internal: watchdog";
 
 /// How often to check whether a notification is due. The task polls because this member can become
 /// the leader at any time.
@@ -70,7 +68,7 @@ fn watchdog_alert(parser: &Parser, receiver: &Text, at: UnixMillis) -> anyhow::R
     let message =
         "The alert pipeline is working. If these notifications stop, check the aggregator cluster.";
     let alert = parser.parse_alert(
-        &internal_alert(RULE, Priority::Informational, message, at),
+        &internal_alert(InternalRule::Watchdog, Priority::Informational, message, at),
         Sender::cluster(),
     )?;
     Ok(StoredAlert {

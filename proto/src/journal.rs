@@ -34,9 +34,6 @@ pub const RESPONSE_PAYLOAD_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
 /// The output field that holds journal entries in the alert history. See [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
-/// The rule name of the alert that an agent raises when a user flags a journal entry.
-pub const FLAGGED_RULE: &str = "Activity flagged by a user";
-
 /// How long before an attack a server's own changes are suspect. An attacker often makes the server
 /// change its configuration first, and the alert comes when the change takes effect.
 pub const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use anyhow::anyhow;
-use tiercel_alert::{FieldValue, Fingerprint, Priority};
+use tiercel_alert::{FieldValue, Fingerprint, InternalRule, Priority};
 use tiercel_http_client::{SummarizedError, summarize_error};
 use tiercel_proto::AlertId;
 use tiercel_proto::envelope::SpoolId;
@@ -16,8 +16,6 @@ use tiercel_state::{AlertOutcome, ArchiveAlert, Sender, UnixMillis, internal_ale
 use uuid::Uuid;
 
 use crate::{Archive, DeliveryError, RejectedAlert, RejectionKind};
-
-const TEST_RULE: &str = "Tiercel internal: archive test";
 
 /// The test alert's output fields, which appear in most of the built-in rules and Falco's default
 /// rules.
@@ -154,7 +152,8 @@ fn test_alert(id_template: &ArchiveAlert, rejected_id: &str) -> ArchiveAlert {
 
     // Use the current time, because some services reject old alerts.
     let now = UnixMillis::from(SystemTime::now());
-    let mut alert = internal_alert(TEST_RULE, Priority::Informational, &message, now);
+    let rule = InternalRule::ArchiveTest;
+    let mut alert = internal_alert(rule, Priority::Informational, &message, now);
 
     // Add dummy values for the most common fields. A server that rejects these would reject real
     // alerts too.
@@ -216,7 +215,7 @@ mod tests {
             let (requests, stored) = &mut *server_state.lock().unwrap();
             *requests += 1;
             let alert = ArchiveAlert::from_json(body).unwrap();
-            let name = if &*alert.alert.rule == TEST_RULE {
+            let name = if &*alert.alert.rule == InternalRule::ArchiveTest.name() {
                 "t".to_owned()
             } else {
                 alert.alert_id.sequence.0.to_string()

@@ -1,6 +1,6 @@
 //! Alerts that the cluster raises about agents.
 
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 use tiercel_state::{
     Agent, AgentChange, AgentState, COMPONENT_STATE_FIELD, Sender, StoredAlert, UnixMillis,
     internal_alert, rfc3339,
@@ -81,7 +81,7 @@ impl AgentAlerts {
 
         let (rule, priority, message) = match event {
             Event::Offline => (
-                "Tiercel internal: agent offline",
+                InternalRule::AgentOffline,
                 Priority::Critical,
                 format!(
                     "Agent {name} is offline and did not shut down cleanly. Its last heartbeat \
@@ -89,7 +89,7 @@ impl AgentAlerts {
                 ),
             ),
             Event::Unreachable => (
-                "Tiercel internal: node unreachable",
+                InternalRule::NodeUnreachable,
                 Priority::Warning,
                 format!(
                     "Node {name} has not responded since {heartbeat_time}. It is powered off or \
@@ -98,7 +98,7 @@ impl AgentAlerts {
                 ),
             ),
             Event::NeverConnected => (
-                "Tiercel internal: agent never connected",
+                InternalRule::AgentNeverConnected,
                 Priority::Warning,
                 format!(
                     "Agent {name} enrolled at {heartbeat_time} but has not connected. Check that \
@@ -106,7 +106,7 @@ impl AgentAlerts {
                 ),
             ),
             Event::NotRestarted => (
-                "Tiercel internal: agent not restarted",
+                InternalRule::AgentNotRestarted,
                 Priority::Warning,
                 format!(
                     "Node {name} has not been monitored since its agent shut down at \
@@ -115,7 +115,7 @@ impl AgentAlerts {
                 ),
             ),
             Event::Stopped => (
-                "Tiercel internal: agent stopped",
+                InternalRule::AgentStopped,
                 Priority::Notice,
                 format!(
                     "Agent {name} stopped at {heartbeat_time} because its node powered off or its \
@@ -123,14 +123,14 @@ impl AgentAlerts {
                 ),
             ),
             Event::Online => (
-                "Tiercel internal: agent online",
+                InternalRule::AgentOnline,
                 Priority::Notice,
                 format!(
                     "Agent {name} is back online. Its previous heartbeat was at {heartbeat_time}."
                 ),
             ),
             Event::NodeRemoved => (
-                "Tiercel internal: node removed",
+                InternalRule::NodeRemoved,
                 Priority::Notice,
                 format!(
                     "Kubernetes removed node {name}. Its last heartbeat was at {heartbeat_time}."
@@ -156,7 +156,7 @@ impl AgentAlerts {
         reason: &str,
         now: UnixMillis,
     ) -> Option<StoredAlert> {
-        let rule = "Tiercel internal: agent rejected";
+        let rule = InternalRule::AgentRejected;
         let message = format!("Agent {name} cannot deliver its alerts: {reason}.");
         let fields = vec![
             text_field("agent.name", name),

@@ -9,15 +9,13 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 use tiercel_api::StoreAlerts as _;
 use tiercel_raft::Cluster;
 use tiercel_state::{Agent, AgentState, Sender, State, UnixMillis, internal_alert};
 use tokio_util::sync::CancellationToken;
 
 use crate::ingest::{MemorySpool, Parser};
-
-const RULE: &str = "Tiercel internal: agent rules differ";
 
 /// How long an agent may have a unique ruleset before it is reported. The first and last nodes in a
 /// rollout normally have a unique ruleset for a short time.
@@ -194,10 +192,11 @@ impl Outlier {
             .map(|(key, value)| (key.into(), FieldValue::Text(value.clone())))
             .into();
 
+        let rule = InternalRule::AgentRulesDiffer;
         Alert {
             hostname: name.clone(),
             fields,
-            ..internal_alert(RULE, Priority::Warning, &message, now)
+            ..internal_alert(rule, Priority::Warning, &message, now)
         }
     }
 }

@@ -266,7 +266,12 @@ mod tests {
 
         let at = UnixMillis(1_795_430_034_000);
         let parser = Parser::new(Route::root("pager".into(), Vec::new()));
-        let alert = internal_alert("Shell", Priority::Critical, "A shell started.", at);
+        let alert = internal_alert(
+            tiercel_alert::InternalRule::AgentOffline,
+            Priority::Critical,
+            "web-1 is offline.",
+            at,
+        );
         let alert = parser.parse_alert(&alert, Sender::cluster()).unwrap();
         let id = direct_id(&alert, Sequence(0));
         let mut notification = Notification::for_alert(id, &alert, "pager".into(), at).unwrap();

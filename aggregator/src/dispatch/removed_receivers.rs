@@ -8,12 +8,12 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_aggregator_config::{CurrentConfig, SharedConfig, read_shared};
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 use tiercel_notify::InstrumentedNotifier;
 use tiercel_raft::Cluster;
 use tiercel_state::{
     Admission, Batch, Command, ConfigVersion, Content, Item, Notification, NotificationEvent,
-    Numbering, RECEIVER_REMOVED_RULE, Sender, StoredAlert, Target, UnixMillis, internal_alert,
+    Numbering, Sender, StoredAlert, Target, UnixMillis, internal_alert,
 };
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -119,7 +119,7 @@ fn removal_alert(
             ("origin.name".into(), FieldValue::Text(origin.into())),
             ("receiver.name".into(), FieldValue::Text(receiver.clone())),
         ],
-        ..internal_alert(RECEIVER_REMOVED_RULE, priority, &message, now)
+        ..internal_alert(InternalRule::ReceiverRemoved, priority, &message, now)
     }
 }
 
@@ -127,7 +127,7 @@ fn removal_alert(
 /// receivers, it belongs to no incident.
 pub(super) fn is_last_message(notification: &Notification) -> bool {
     matches!(&notification.content, Content::Finding(finding)
-        if &*finding.alert.rule == RECEIVER_REMOVED_RULE
+        if &*finding.alert.rule == InternalRule::ReceiverRemoved.name()
             && finding.sender == Sender::cluster()
             && finding.incident.is_none())
 }

@@ -6,7 +6,7 @@ use std::time::{Duration, UNIX_EPOCH};
 
 use prost::Message as _;
 use tiercel_aggregator_config::SharedConfig;
-use tiercel_alert::Priority;
+use tiercel_alert::{InternalRule, Priority};
 use tiercel_api::testing::{self, FakeCluster};
 use tiercel_notify::Notifier as _;
 use tiercel_proto::{Sequence, v1};
@@ -97,7 +97,7 @@ fn cluster_state_is_exported() {
 
 fn notification() -> Notification {
     let now = UnixMillis(1_795_430_000_000);
-    let alert = internal_alert("Test", Priority::Warning, "", now);
+    let alert = internal_alert(InternalRule::TestNotification, Priority::Warning, "", now);
     let body = v1::Alert::from(&alert).encode_to_vec();
     let alert = StoredAlert::new(&alert, Sender::cluster(), body.into());
     Notification::for_alert(direct_id(&alert, Sequence(0)), &alert, "audit".into(), now).unwrap()

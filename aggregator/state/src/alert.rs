@@ -7,9 +7,9 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{
-    Alert, Fingerprint, IncidentGroupKey, Origin, Priority, SpreadKey, Tactics, Text, Timestamp,
+    Alert, Fingerprint, IncidentGroupKey, InternalRule, Origin, Priority, RaisedBy, SpreadKey,
+    Tactics, Text, Timestamp,
 };
-use tiercel_proto::journal::FLAGGED_RULE;
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
@@ -324,42 +324,27 @@ pub enum DecodeAlertError {
 /// resolves the incident for the component named in `origin.name`.
 pub const COMPONENT_STATE_FIELD: &str = "component.state";
 
-pub(crate) const KEY_HANDOVER_RULE: &str = "Tiercel internal: cluster keys handed over";
-
-/// The rule name in the alert about a request whose result would outlast the user's session.
-pub const SENSITIVE_REQUEST_RULE: &str = "Tiercel internal: sensitive request";
-
-/// The rule name in the warning about a removed receiver, and in that receiver's last message.
-pub const RECEIVER_REMOVED_RULE: &str = "Tiercel internal: receiver removed";
-
-/// The rule name in the notice that a pause or isolation ended although nobody asked for that.
-pub const CONTAINMENT_ENDED_RULE: &str = "Containment ended";
-
-/// The rule name in the notice that names an exec session's users.
-pub const EXEC_USER_RULE: &str = "Exec session attributed";
-
-/// Silences don't apply to key handovers, sensitive requests and removed receivers. Otherwise, an
-/// attacker could silence the alert first. Nor do they apply to the end of a containment,
-/// because hosts are often silenced during the maintenance that causes it. They don't apply to
-/// flagged activity either, because a user explicitly asked for its incident.
 pub(crate) fn can_be_silenced(sender: &Sender, rule: &str) -> bool {
-    !matches!(
-        (sender.kind, rule),
-        (
-            SenderKind::Cluster,
-            KEY_HANDOVER_RULE
-                | SENSITIVE_REQUEST_RULE
-                | RECEIVER_REMOVED_RULE
-                | CONTAINMENT_ENDED_RULE
-        ) | (SenderKind::Agent, FLAGGED_RULE)
-    )
+    let Ok(spec) = rule.parse().map(InternalRule::spec) else {
+        return true;
+    };
+    let genuine_sender = match spec.raised_by {
+        RaisedBy::Agent => SenderKind::Agent,
+        RaisedBy::Cluster => SenderKind::Cluster,
+    };
+    spec.can_be_silenced || sender.kind != genuine_sender
 }
 
 /// Creates an alert about the cluster itself, with no hostname or fields.
-pub fn internal_alert(rule: &str, priority: Priority, message: &str, now: UnixMillis) -> Alert {
+pub fn internal_alert(
+    rule: InternalRule,
+    priority: Priority,
+    message: &str,
+    now: UnixMillis,
+) -> Alert {
     Alert {
         time: Timestamp(now.0.saturating_mul(1_000_000)),
-        rule: rule.into(),
+        rule: rule.name().into(),
         priority,
         source: "internal".into(),
         hostname: "".into(),

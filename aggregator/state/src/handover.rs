@@ -4,9 +4,8 @@
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 
-use crate::alert::KEY_HANDOVER_RULE;
 use crate::{
     Author, NewConfig, Policy, Router, SecretHash, Sender, StoredAlert, UnixMillis, internal_alert,
     rfc3339,
@@ -92,6 +91,7 @@ impl KeyGrant {
         };
 
         let text = |name: &str, value: &str| (Text::from(name), FieldValue::Text(value.into()));
+        let rule = InternalRule::KeysHandedOver;
         Alert {
             fields: vec![
                 text("handover.author", &author.to_string()),
@@ -99,7 +99,7 @@ impl KeyGrant {
                 text("handover.source", source),
                 text("origin.name", &origin),
             ],
-            ..internal_alert(KEY_HANDOVER_RULE, Priority::Critical, &message, now)
+            ..internal_alert(rule, Priority::Critical, &message, now)
         }
     }
 }

@@ -70,8 +70,7 @@ pub use accounts::{
     SecretHash, User,
 };
 pub use alert::{
-    Audience, COMPONENT_STATE_FIELD, CONTAINMENT_ENDED_RULE, DecodeAlertError, EXEC_USER_RULE,
-    Grouping, Inhibition, RECEIVER_REMOVED_RULE, SENSITIVE_REQUEST_RULE, Sender, SenderKind,
+    Audience, COMPONENT_STATE_FIELD, DecodeAlertError, Grouping, Inhibition, Sender, SenderKind,
     StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{

@@ -5,7 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Alert, Fingerprint, IncidentGroupKey, Priority, Text};
+use tiercel_alert::{Alert, Fingerprint, IncidentGroupKey, InternalRule, Priority, Text};
 use tiercel_proto::AlertId;
 use tiercel_proto::{Generation, Lane, Sequence};
 use uuid::Uuid;
@@ -14,9 +14,6 @@ use super::{
     Classification, DIRECT_SPOOL, DecodeAlertError, Incident, IncidentEvent, IncidentStatus,
     MessageKey, Sender, StoredAlert, UnixMillis, internal_alert,
 };
-
-/// The rule name shown in a [minimal notification](Notification::minimal).
-const REJECTED_RULE: &str = "Tiercel internal: notification rejected";
 
 /// A notification ID. IDs are assigned sequentially and never reused.
 #[derive(
@@ -225,9 +222,10 @@ impl Notification {
 
         let message = "An alert's content could not be sent here. View the alert in the web UI.";
         let priority = self.thread_priority();
+        let rule = InternalRule::NotificationRejected;
         let alert = Alert {
             hostname: agent.unwrap_or_default(),
-            ..internal_alert(REJECTED_RULE, priority, message, self.created_at)
+            ..internal_alert(rule, priority, message, self.created_at)
         };
 
         // Sequence 0 marks an alert that isn't in the history.

@@ -1,7 +1,7 @@
 //! Creates the engine's correlator and turns its matches and evictions into alerts.
 
 use smallvec::SmallVec;
-use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text, Timestamp};
 
 use super::alert::{RuleCounter, build_alert};
 use super::alert_steps::{AlertView, add_alert_hits};
@@ -11,8 +11,6 @@ use crate::correlation::{
 use crate::field::Fields;
 use crate::output_context::OutputContext;
 use crate::rule::{Rule, RuleSet};
-
-const STATE_FULL: &str = "Correlation state full";
 
 /// Creates a correlator for the enabled correlations whose rule index passes `include`.
 pub(super) fn new_correlator(rules: &RuleSet, include: impl Fn(usize) -> bool) -> Correlator {
@@ -168,13 +166,14 @@ fn eviction_alert(
     time: Timestamp,
     context: &OutputContext,
 ) -> Alert {
+    let rule = InternalRule::CorrelationStateFull;
     let message = format!(
-        "{STATE_FULL}: '{correlation}' is evicting the oldest events from {owner} and may miss \
+        "{rule}: '{correlation}' is evicting the oldest events from {owner} and may miss \
          matches. Investigate the event flood or increase rules.correlation_memory."
     );
     Alert {
         time,
-        rule: STATE_FULL.into(),
+        rule: rule.name().into(),
         priority: Priority::Error,
         source: "internal".into(),
         hostname: context.hostname.clone(),

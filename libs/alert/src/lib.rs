@@ -16,6 +16,7 @@ mod cluster;
 mod field_name;
 mod fingerprint;
 mod hash_input;
+mod internal_rule;
 mod json;
 pub mod lenient_json;
 mod normalize;
@@ -33,6 +34,7 @@ use serde::{Deserialize, Serialize};
 
 pub use cluster::{CLUSTER_FIELD, split_cluster, with_cluster};
 pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
+pub use internal_rule::{InternalRule, InternalRuleSpec, RaisedBy};
 pub use json::{AlertParseError, FalcoDocument, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{
     CLOUD_ID_FIELDS, CLOUD_USER_FIELDS, KUBERNETES_USER_BYTES_MAX, Origin, OriginKey, OriginKind,

@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 
 /// Builds an alert with the `internal` source. Its `output` has the form
 /// `TIME: PRIORITY MESSAGE (NAME=VALUE ...)`, with fields sorted by name.
 pub fn alert(
     context: &OutputContext,
-    rule: &str,
+    rule: InternalRule,
     priority: Priority,
     message: &str,
     mut fields: Vec<(Text, FieldValue)>,
@@ -32,7 +32,7 @@ pub fn alert(
 
     Alert {
         time,
-        rule: rule.into(),
+        rule: rule.name().into(),
         priority,
         source: "internal".into(),
         hostname: context.hostname.clone(),

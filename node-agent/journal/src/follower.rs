@@ -19,8 +19,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use rustc_hash::{FxBuildHasher, FxHashSet};
 use serde::{Deserialize, Serialize};
-use tiercel_alert::{Text, Timestamp, TokenBucket};
-use tiercel_proto::journal::{ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX, FLAGGED_RULE};
+use tiercel_alert::{InternalRule, Text, Timestamp, TokenBucket};
+use tiercel_proto::journal::{ACTIVITY_BYTES_MAX, ACTIVITY_ENTRIES_MAX};
 use tiercel_proto::v1::activity_ack::Outcome;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Event;
@@ -431,7 +431,7 @@ impl FollowedOrigin {
         // In a shared session such as tmux, `origin.address` changes over time, so the latest
         // warning determines which incident gets the activity.
         self.progress.fields = trigger.origin.fields;
-        let is_flag = &*trigger.rule == FLAGGED_RULE;
+        let is_flag = &*trigger.rule == InternalRule::ActivityFlagged.name();
         let is_new_rule = insert_bounded(&mut self.rules, trigger.rule);
         let progress = &mut self.progress;
         if is_new_rule || is_flag || progress.alerted.is_empty() {

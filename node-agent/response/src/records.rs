@@ -13,7 +13,7 @@ use tiercel_agent_host::internal_alert;
 use tiercel_agent_host::metrics::{counter, counter_with};
 use tiercel_agent_journal::mask_secrets;
 use tiercel_agent_uplink::OutgoingAlert;
-use tiercel_alert::{Alert, FieldValue, Priority, Redactor};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Redactor};
 use tiercel_detection::OutputContext;
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
 use tokio::sync::Notify;
@@ -21,11 +21,7 @@ use tracing::info;
 
 use super::messages::{Origin, ResponseEntry};
 
-/// The rule and source of the alert that describes a record.
-const RULE: &str = "Tiercel response";
 const SOURCE: &str = "response";
-
-const BUDGET_RULE: &str = "Tiercel response budget exhausted";
 
 const SUMMARY_PERIOD: Duration = Duration::from_mins(1);
 
@@ -193,14 +189,15 @@ impl Records {
 
     pub(super) fn take_budget_alert(&mut self, context: &OutputContext) -> Option<Alert> {
         let reason = self.budget_alert_reason.take()?;
+        let rule = InternalRule::ResponseBudgetExhausted;
         let message = format!(
-            "{BUDGET_RULE}: {reason}. Actions over this limit are dry runs. Check \
+            "{rule}: {reason}. Actions over this limit are dry runs. Check \
              for a misconfigured policy or an ongoing attack."
         );
         let fields = Vec::new();
         Some(internal_alert::alert(
             context,
-            BUDGET_RULE,
+            rule,
             Priority::Critical,
             &message,
             fields,
@@ -235,8 +232,9 @@ fn to_alert(record: &Record, origin: Origin, context: &OutputContext) -> Alert {
     } else {
         format!("Response by {}: {}", record.requester, record.describe())
     };
+    let rule = InternalRule::Response;
     let mut alert =
-        internal_alert::alert(context, RULE, Priority::Notice, &message, Vec::new(), now());
+        internal_alert::alert(context, rule, Priority::Notice, &message, Vec::new(), now());
 
     alert.source = SOURCE.into();
     for (name, value) in record.fields() {

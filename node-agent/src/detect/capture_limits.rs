@@ -2,14 +2,12 @@
 
 use tiercel_agent_capture::kernel_event::KernelEventData;
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_alert::{Alert, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, InternalRule, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_detection::engine::add_context;
 use tiercel_detection::event::{Event, LINEAGE_DEPTH_MAX, cgroup, path};
 
 use crate::alert_limiter::{AlertLimiter, Attempt};
-
-const RULE: &str = "Tiercel internal: capture limit reached";
 
 /// An owner's additional users and programs share one window, so that it can't use up the others'.
 const WINDOWS_PER_OWNER_MAX: usize = 4;
@@ -251,8 +249,9 @@ impl Attempt for LimitReached {
         let Self { key, event } = self;
         let process = &event.process;
         let (limit, problem) = key.limit.name_and_problem();
+        let rule = InternalRule::CaptureLimitReached;
         let message = format!(
-            "{RULE}. Process {} {problem}, so rules may miss what it does.",
+            "{rule}. Process {} {problem}, so rules may miss what it does.",
             process.key.pid
         );
 
@@ -276,7 +275,7 @@ impl Attempt for LimitReached {
 
         let priority = key.limit.priority();
         let mut alert =
-            internal_alert::alert(context, RULE, priority, &message, fields, event.time);
+            internal_alert::alert(context, rule, priority, &message, fields, event.time);
         if key.limit.is_routine() {
             // With an origin, every login or service that runs a build would get its own incident.
             alert.processes = process.summarize(&event.lineage);

@@ -6,17 +6,11 @@ use std::mem;
 use tiercel_agent_capture::{CgroupDrops, Class, DropReport};
 use tiercel_agent_enrich::containers::container_id_in_path;
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp, TokenBucket};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text, Timestamp, TokenBucket};
 use tiercel_config::pluralize;
 use tiercel_detection::OutputContext;
 
 use crate::config::{DropAction, DropPolicy};
-
-/// Rule name for the dropped events alert.
-const DROP_RULE: &str = "Tiercel internal: syscall event drop";
-
-/// Rule name for the alert that identifies the responsible cgroup.
-const RATE_LIMIT_RULE: &str = "Tiercel internal: event rate limit exceeded";
 
 /// A cgroup gets its own alert only if at least this many of its events were dropped since the
 /// previous alert. Smaller counts are normal on a busy machine.
@@ -255,7 +249,8 @@ impl Interval {
         let nanoseconds = self.end.0.saturating_sub(self.start.0);
         let seconds = nanoseconds.div_ceil(1_000_000_000);
         let mut message = format!(
-            "{DROP_RULE}. {} dropped in the last {seconds}s.",
+            "{}. {} dropped in the last {seconds}s.",
+            InternalRule::EventDrop,
             pluralize(self.dropped.total(), "event")
         );
         if self.dropped.skipped > 0 {
@@ -298,19 +293,13 @@ impl Interval {
         }
 
         // Losing exec, fork or credential events leaves the process table inaccurate.
+        let rule = InternalRule::EventDrop;
         let priority = if dropped.critical > 0 {
             Priority::Critical
         } else {
             Priority::Warning
         };
-        internal_alert::alert(
-            context,
-            DROP_RULE,
-            priority,
-            &self.message(),
-            fields,
-            self.end,
-        )
+        internal_alert::alert(context, rule, priority, &self.message(), fields, self.end)
     }
 
     /// Builds an alert for the cgroup with the most drops, if it reached [`CGROUP_DROPS_MIN`].
@@ -332,14 +321,15 @@ impl Interval {
             || format!("with ID {}", worst_cgroup.id),
             ToString::to_string,
         );
+        let rule = InternalRule::EventRateLimitExceeded;
         let message = format!(
-            "{RATE_LIMIT_RULE}. Cgroup {name} is generating more events than the agent can process: {} \
+            "{rule}. Cgroup {name} is generating more events than the agent can process: {} \
              dropped because a buffer was full, {} over the rate limit.",
             worst_cgroup.dropped, worst_cgroup.rate_limited,
         );
         Some(internal_alert::alert(
             context,
-            RATE_LIMIT_RULE,
+            rule,
             Priority::Warning,
             &message,
             fields,

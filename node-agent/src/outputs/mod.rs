@@ -26,7 +26,7 @@ use jiff::tz::TimeZone;
 use tiercel_agent_host::clock;
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_agent_uplink::FallbackOutput;
-use tiercel_alert::{Alert, Priority};
+use tiercel_alert::{Alert, InternalRule, Priority};
 use tiercel_detection::OutputContext;
 
 pub use self::line::{LineFormat, line};
@@ -37,10 +37,8 @@ use self::program::Program;
 use self::sink::{Lines, LogFile};
 use self::stats::{OutputCounters, OutputStats};
 use self::syslog::{Syslog, datagram};
-use self::worker::{DROP_RULE, Worker};
+use self::worker::Worker;
 use crate::config::{Format, OutputsConfig};
-
-const FILE_REMOVED_RULE: &str = "Tiercel internal: output file removed";
 
 /// Minimum interval between reports of dropped alerts.
 const DROP_REPORT_INTERVAL: Duration = Duration::from_secs(30);
@@ -143,14 +141,15 @@ impl Outputs {
         }
 
         if let Ok(path) = self.removed_files.try_recv() {
+            let rule = InternalRule::OutputFileRemoved;
             let message = format!(
-                "{FILE_REMOVED_RULE}. The alerts it contained are lost. New alerts will be written to \
+                "{rule}. The alerts it contained are lost. New alerts will be written to \
                  a new file."
             );
             let fields = vec![text("fd.name", &path.to_string_lossy())];
             alerts.push(internal_alert::alert(
                 context,
-                FILE_REMOVED_RULE,
+                rule,
                 Priority::Warning,
                 &message,
                 fields,
@@ -271,13 +270,14 @@ fn start_workers(
 }
 
 fn drop_report_alert(output: &str, dropped: u64, context: &OutputContext) -> Alert {
+    let rule = InternalRule::OutputDroppedAlerts;
     let message = format!(
-        "{DROP_RULE}. The `{output}` output is failing or too slow. Other outputs are not affected."
+        "{rule}. The `{output}` output is failing or too slow. Other outputs are not affected."
     );
     let fields = vec![text("output", output), number("n_drops", dropped)];
     internal_alert::alert(
         context,
-        DROP_RULE,
+        rule,
         Priority::Error,
         &message,
         fields,

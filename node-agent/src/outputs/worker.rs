@@ -15,7 +15,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use tiercel_agent_host::ticker;
-use tiercel_alert::Alert;
+use tiercel_alert::{Alert, InternalRule};
 use tiercel_http_client::RequestError;
 use tiercel_panic::contain;
 use tiercel_proto::Lane;
@@ -24,9 +24,6 @@ use tracing::{debug, warn};
 
 use super::queue::{Queue, QueuedAlert};
 use super::stats::OutputStats;
-
-/// The rule name used to report dropped alerts.
-pub(super) const DROP_RULE: &str = "Tiercel internal: output dropped alerts";
 
 /// How often an idle destination is checked.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -129,7 +126,7 @@ impl Worker {
     /// Queues an alert in its priority lane, or drops it if the lane is full.
     pub(super) fn try_send(&self, alert: &Arc<Alert>) {
         // Don't let the drop report get lost in the flood that caused it.
-        let lane = if *alert.rule == *DROP_RULE {
+        let lane = if *alert.rule == *InternalRule::OutputDroppedAlerts.name() {
             Lane::Critical
         } else {
             Lane::for_priority(alert.priority)
@@ -171,8 +168,10 @@ impl Shared {
     fn count_dropped(&self, alert: &Alert, reason: &'static str) {
         // A lost drop report doesn't trigger another report. Otherwise, an output that rejects
         // everything would generate reports forever.
-        self.unreported_drops
-            .fetch_add(u64::from(*alert.rule != *DROP_RULE), Ordering::Relaxed);
+        self.unreported_drops.fetch_add(
+            u64::from(*alert.rule != *InternalRule::OutputDroppedAlerts.name()),
+            Ordering::Relaxed,
+        );
         self.stats.count_failed(reason);
     }
 }

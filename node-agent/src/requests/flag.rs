@@ -10,10 +10,10 @@ use parking_lot::Mutex;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::internal_alert::{self, number, text};
 use tiercel_agent_response::ResponderHandle;
-use tiercel_alert::{Alert, Priority, ProcessSummary, Timestamp, TokenBucket};
+use tiercel_alert::{Alert, InternalRule, Priority, ProcessSummary, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::{Origin, Process};
-use tiercel_proto::journal::{FLAGGED_RULE, truncate_with_ellipsis};
+use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::v1::{FlagEntry, JournalEntry, JournalExcerpt, OriginFields};
 use tokio::runtime::Handle;
 use tokio::time::timeout_at;
@@ -115,9 +115,9 @@ impl Flagger {
             processes,
             ..internal_alert::alert(
                 &self.context,
-                FLAGGED_RULE,
+                InternalRule::ActivityFlagged,
                 Priority::Warning,
-                FLAGGED_RULE,
+                InternalRule::ActivityFlagged.name(),
                 fields,
                 time,
             )

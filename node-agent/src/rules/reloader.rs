@@ -11,7 +11,7 @@ use tiercel_agent_host::memory::trim_heap;
 use tiercel_agent_host::metrics::{counter, counter_with, gauge};
 use tiercel_agent_host::ticker;
 use tiercel_agent_uplink::BundleExchange;
-use tiercel_alert::{FieldValue, Priority, Text};
+use tiercel_alert::{FieldValue, InternalRule, Priority, Text};
 use tiercel_detection::OutputContext;
 use tokio::signal::unix::Signal;
 use tokio::sync::watch;
@@ -26,12 +26,6 @@ use super::state::SharedRulesStatus;
 use super::watch::RuleWatch;
 use crate::config::ConfigSource;
 use crate::messages::InternalAlert;
-
-const CHANGED: &str = "Tiercel internal: rules changed";
-const RELOAD_FAILED: &str = "Tiercel internal: rules reload failed";
-const LOAD_FAILED: &str = "Tiercel internal: rules load failed";
-const PLUGIN_MISSING: &str = "Tiercel internal: plugin not supported";
-const BUNDLE_FAILED: &str = "Tiercel internal: rule bundle failed";
 
 /// How often to check for changed files or a new bundle, and to enforce the limits of a bundle's
 /// canary period. This roughly bounds how long a bad rule can cause an alert flood.
@@ -110,7 +104,8 @@ impl Reloader {
         } else {
             "Some rules were not loaded."
         };
-        self.report_errors(LOAD_FAILED, consequence).await;
+        self.report_errors(InternalRule::RulesLoadFailed, consequence)
+            .await;
         self.report_load("start", writer).await;
 
         // Reading and compiling rules blocks, so the reloader has its own thread.
@@ -172,7 +167,7 @@ impl Reloader {
                 count_reload("failed", 1);
                 let fields = vec![number("errors", 1_u64), text("reason", &reason)];
                 self.alert(
-                    RELOAD_FAILED,
+                    InternalRule::RulesReloadFailed,
                     Priority::Critical,
                     "The previous configuration is still active.",
                     fields,
@@ -204,13 +199,19 @@ impl Reloader {
                 }
                 count_reload("loaded", 1);
                 self.report_load(trigger, writer).await;
-                self.report_errors(LOAD_FAILED, "Some rules are missing or outdated.")
-                    .await;
+                self.report_errors(
+                    InternalRule::RulesLoadFailed,
+                    "Some rules are missing or outdated.",
+                )
+                .await;
             }
             Outcome::Failed => {
                 count_reload("failed", 1);
-                self.report_errors(RELOAD_FAILED, "The previous rules are still active.")
-                    .await;
+                self.report_errors(
+                    InternalRule::RulesReloadFailed,
+                    "The previous rules are still active.",
+                )
+                .await;
             }
         }
 
@@ -244,7 +245,7 @@ impl Reloader {
             self.report_load("bundle", None).await;
             // Errors are only possible after reverting from a bundle to the configured files.
             self.report_errors(
-                LOAD_FAILED,
+                InternalRule::RulesLoadFailed,
                 "The agent has no bundle and is relying on its configured rule files.",
             )
             .await;
@@ -260,8 +261,13 @@ impl Reloader {
             );
             let message = format!("Version {version}: {reason}. The previous rules are active.");
             let fields = vec![number("bundle", version), text("reason", &reason)];
-            self.alert(BUNDLE_FAILED, Priority::Critical, &message, fields)
-                .await;
+            self.alert(
+                InternalRule::RuleBundleFailed,
+                Priority::Critical,
+                &message,
+                fields,
+            )
+            .await;
         }
     }
 
@@ -276,7 +282,7 @@ impl Reloader {
     }
 
     /// Reports any errors in the rule files.
-    async fn report_errors(&self, alert_rule: &str, consequence: &str) {
+    async fn report_errors(&self, alert_rule: InternalRule, consequence: &str) {
         let errors: Vec<&str> = self
             .loader
             .status()
@@ -320,7 +326,7 @@ impl Reloader {
             let message = "Some rules cannot match because they need a plugin that is not built in or not \
                  loaded. See the agent log for details.";
             self.alert(
-                PLUGIN_MISSING,
+                InternalRule::PluginNotSupported,
                 Priority::Error,
                 message,
                 vec![number("rules", status.rules_without_plugin as u64)],
@@ -353,13 +359,18 @@ impl Reloader {
             message = format!("{message} Last modified by {}.", writer.description);
             fields.extend(writer.fields);
         }
-        self.alert(CHANGED, changes.priority(), &message, fields)
-            .await;
+        self.alert(
+            InternalRule::RulesChanged,
+            changes.priority(),
+            &message,
+            fields,
+        )
+        .await;
     }
 
     async fn alert(
         &self,
-        rule: &str,
+        rule: InternalRule,
         priority: Priority,
         message: &str,
         fields: Vec<(Text, FieldValue)>,
@@ -373,7 +384,7 @@ impl Reloader {
             now(),
         );
         if let Err(error) = self.alerts.send(InternalAlert(Box::new(alert))).await {
-            error!(%error, rule, "failed to send an alert to detection");
+            error!(%error, %rule, "failed to send an alert to detection");
         }
     }
 }

@@ -13,7 +13,7 @@ use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::host_files::own_host_pid;
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, gauge};
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, InternalRule, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{TamperEvent, UNREPORTED_DROPPED, UNREPORTED_RATE_LIMITED};
 use tracing::{error, info, warn};
@@ -121,7 +121,6 @@ impl Monitor {
 
     /// Returns an alert if enforcement has stopped working since the last check.
     fn check_enforcement(&mut self, now: Timestamp, context: &OutputContext) -> Option<Alert> {
-        const RULE: &str = "Tiercel internal: enforcement stopped";
         const PROBLEM: &str = "tampering is no longer blocked; check that the \
              `kernel.ftrace_enabled` sysctl is 1, and restart the agent";
 
@@ -133,10 +132,11 @@ impl Monitor {
         report_problem(Check::SelfProtection, problem);
 
         (was_enforced && !is_enforced).then(|| {
+            let rule = InternalRule::EnforcementStopped;
             let message = format!(
-                "{RULE}. The kernel stopped running the agent's BPF LSM programs, so {PROBLEM}."
+                "{rule}. The kernel stopped running the agent's BPF LSM programs, so {PROBLEM}."
             );
-            internal_alert::alert(context, RULE, Priority::Critical, &message, Vec::new(), now)
+            internal_alert::alert(context, rule, Priority::Critical, &message, Vec::new(), now)
         })
     }
 
@@ -340,12 +340,12 @@ impl Monitor {
 
 /// Builds the alert for dropped self-protection events or alerts.
 pub(super) fn drop_alert(count: u64, noun: &str, now: Timestamp, context: &OutputContext) -> Alert {
-    const RULE: &str = "Tiercel internal: self-protection overloaded";
+    let rule = InternalRule::SelfProtectionOverloaded;
     let message =
-        format!("{RULE}. Dropped {count} {noun} because too many processes accessed the agent.");
+        format!("{rule}. Dropped {count} {noun} because too many processes accessed the agent.");
     internal_alert::alert(
         context,
-        RULE,
+        rule,
         Priority::Critical,
         &message,
         vec![number("n_drops", count)],

@@ -3,29 +3,28 @@
 
 use tiercel_agent_capture::Repair;
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, InternalRule, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
-const RULE: &str = "Tiercel internal: agent BPF objects restored";
-
 pub(super) fn alert(repair: Repair, now: Timestamp, context: &OutputContext) -> Alert {
+    let rule = InternalRule::BpfObjectsRestored;
     let (message, field) = match repair {
         Repair::Hook(hook) => (
             format!(
-                "{RULE}. Hook {hook} was detached, so its events from the last few seconds were \
+                "{rule}. Hook {hook} was detached, so its events from the last few seconds were \
                  lost."
             ),
             text("hook", hook),
         ),
         Repair::Maps(entries) => (
-            format!("{RULE}. The BPF maps that control event capture were modified."),
+            format!("{rule}. The BPF maps that control event capture were modified."),
             number("entries", entries as u64),
         ),
     };
 
     internal_alert::alert(
         context,
-        RULE,
+        rule,
         Priority::Critical,
         &message,
         vec![field],

@@ -12,7 +12,7 @@ use std::path::{Path, PathBuf};
 use std::time::UNIX_EPOCH;
 
 use tiercel_agent_host::internal_alert::{self, number};
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, InternalRule, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_disk::{Access, PRIVATE_FILE_MODE, open_or_create};
 
@@ -23,8 +23,6 @@ const FILE_NAME: &str = "running";
 
 /// The second line is padded to this length, so that each heartbeat overwrites it completely.
 const LIMITS_BYTES: usize = 200;
-
-const RULE: &str = "Tiercel internal: monitoring gap";
 
 #[derive(Debug)]
 pub(super) struct RunMarker {
@@ -172,8 +170,9 @@ impl UncleanShutdown {
             cause = format!("{cause} The probable cause is {limit}.");
         }
 
+        let rule = InternalRule::MonitoringGap;
         let message = format!(
-            "{RULE}. No events were captured for {seconds}s after an unclean shutdown. {cause}"
+            "{rule}. No events were captured for {seconds}s after an unclean shutdown. {cause}"
         );
 
         // It's critical if the agent went down while the host stayed up.
@@ -182,7 +181,7 @@ impl UncleanShutdown {
         } else {
             Priority::Warning
         };
-        internal_alert::alert(context, RULE, priority, &message, fields, now)
+        internal_alert::alert(context, rule, priority, &message, fields, now)
     }
 }
 

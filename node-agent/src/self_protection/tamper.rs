@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use nix::sys::signal::Signal;
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_ebpf::self_protection::{
     OWN_LINK, OWN_MAP, OWN_PROGRAM, TAMPER_BPF, TAMPER_FILE, TAMPER_PIDFD_GETFD, TAMPER_PRLIMIT,
@@ -155,17 +155,17 @@ impl TamperAction {
         )
     }
 
-    /// Returns the alert's rule name.
-    pub(super) fn rule(&self) -> &'static str {
+    /// Returns the alert's rule.
+    pub(super) fn rule(&self) -> InternalRule {
         match self {
-            Self::Signal { .. } => "Tiercel internal: signal sent to agent",
+            Self::Signal { .. } => InternalRule::SignalSent,
             Self::Ptrace
             | Self::Memory { .. }
             | Self::Descriptor { .. }
             | Self::Limit { .. }
-            | Self::ProcFile { .. } => "Tiercel internal: agent process accessed",
-            Self::Bpf { .. } => "Tiercel internal: agent BPF objects accessed",
-            Self::File { .. } => "Tiercel internal: agent files modified",
+            | Self::ProcFile { .. } => InternalRule::ProcessAccessed,
+            Self::Bpf { .. } => InternalRule::BpfObjectsAccessed,
+            Self::File { .. } => InternalRule::FilesModified,
         }
     }
 

@@ -9,7 +9,7 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{Check, report_problem};
 use tiercel_agent_host::internal_alert::{self, number, text};
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 use tiercel_detection::OutputContext;
 use tiercel_disk::{Access, OUTPUT_FILE_MODE, open_or_create};
 
@@ -17,8 +17,6 @@ use super::process;
 use super::versions::{VERSION, kernel_release};
 use crate::config::SnapshotConfig;
 use crate::messages::InternalAlert;
-
-const RULE: &str = "Falco internal: metrics snapshot";
 
 /// Maps metric names, without the `falcosecurity_` prefix, to snapshot keys.
 const KEYS: [(&str, &str); 13] = [
@@ -99,6 +97,7 @@ fn snapshot_alert(
     context: &OutputContext,
 ) -> Alert {
     let time = now();
+    let rule = InternalRule::MetricsSnapshot;
     let mut fields = select_fields(values, config);
     fields.extend([
         number("evt.time", time.0),
@@ -109,7 +108,7 @@ fn snapshot_alert(
     ]);
     internal_alert::alert(
         context,
-        RULE,
+        rule,
         Priority::Informational,
         "Falco metrics snapshot",
         fields,

@@ -6,14 +6,10 @@ use bytes::Bytes;
 use metrics::{Counter, Gauge};
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
-use tiercel_alert::{Alert, Priority, Timestamp};
+use tiercel_alert::{Alert, InternalRule, Priority, Timestamp};
 use tiercel_detection::OutputContext;
 
 use super::spool::{SkipReason, SpoolCounts};
-
-/// The internal rule for reporting alerts that were lost because an earlier run couldn't write them
-/// to disk.
-const ALERTS_LOST_RULE: &str = "Tiercel internal: alerts lost";
 
 /// The state of the connection to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -87,13 +83,14 @@ impl UplinkStatus {
     pub fn data_loss_alert(&self, context: &OutputContext, now: Timestamp) -> Option<Alert> {
         let lost = *self.spool.skipped.get(&SkipReason::DiskFailed)?;
         let alerts = if lost == 1 { "alert" } else { "alerts" };
+        let rule = InternalRule::AlertsLost;
         let message = format!(
-            "{ALERTS_LOST_RULE}. Lost {lost} {alerts} because the agent was killed while the spool \
+            "{rule}. Lost {lost} {alerts} because the agent was killed while the spool \
              disk was full or failing."
         );
         Some(internal_alert::alert(
             context,
-            ALERTS_LOST_RULE,
+            rule,
             Priority::Critical,
             &message,
             vec![number("n_lost", lost)],

@@ -6,13 +6,11 @@ use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use tiercel_aggregator_config::SharedConfig;
-use tiercel_alert::{Priority, Text};
+use tiercel_alert::{InternalRule, Priority, Text};
 use tiercel_proto::Sequence;
 use tiercel_rest::MemberTest;
 use tiercel_state::{Notification, Sender, UnixMillis, direct_id, internal_alert};
 use uuid::Uuid;
-
-const TEST_RULE: &str = "Tiercel internal: test notification";
 
 /// Sends a test notification from every member.
 pub trait TestReceiver: Send + Sync + 'static {
@@ -63,7 +61,8 @@ impl TestNotification {
 
         let text =
             format!("{author} sent this test notification to {receiver}. No action is required.");
-        let alert = internal_alert(TEST_RULE, Priority::Informational, &text, *at);
+        let rule = InternalRule::TestNotification;
+        let alert = internal_alert(rule, Priority::Informational, &text, *at);
         let alert = config
             .router
             .route((&alert).into(), Sender::cluster(), *at)?;

@@ -1,8 +1,8 @@
 //! Alerts about requests whose result would outlast a stolen session, such as a new API token.
 
 use axum::http::request::Parts;
-use tiercel_alert::{Alert, FieldValue, Priority, Text};
-use tiercel_state::{AuthorKind, SENSITIVE_REQUEST_RULE, Sender, internal_alert};
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
+use tiercel_state::{AuthorKind, Sender, internal_alert};
 
 use crate::auth::Principal;
 use crate::{Api, ApiError};
@@ -33,6 +33,7 @@ pub(crate) async fn report_sensitive_request(
          and check `tiercelctl cluster audit`."
     );
     let text = |name: &str, value: &str| (Text::from(name), FieldValue::Text(value.into()));
+    let rule = InternalRule::SensitiveRequest;
     let alert = Alert {
         // Internal alerts have one quota per hostname. Without a hostname, any user could exhaust
         // the quota for key handovers.
@@ -43,7 +44,7 @@ pub(crate) async fn report_sensitive_request(
             text("request.author", &user),
             text("request.source", &address.to_string()),
         ],
-        ..internal_alert(SENSITIVE_REQUEST_RULE, Priority::Notice, &message, now)
+        ..internal_alert(rule, Priority::Notice, &message, now)
     };
 
     let config = api.config.get();

@@ -12,10 +12,8 @@ mod wording;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
-use tiercel_alert::{Alert, Priority, Text};
-use tiercel_state::{
-    ArchiveAlert, CONTAINMENT_ENDED_RULE, Content, EXEC_USER_RULE, Notification, NotificationEvent,
-};
+use tiercel_alert::{Alert, InternalRule, Priority, Text};
+use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
 use uuid::Uuid;
 
 pub(crate) use filters::{shorten, slugify};
@@ -121,7 +119,10 @@ impl Message {
         // The summary covers syscall alerts and incident notices, but not other sources' fields.
         let brief = notification.incident.is_some()
             && (&*details.source == "syscall"
-                || matches!(&*details.rule, CONTAINMENT_ENDED_RULE | EXEC_USER_RULE));
+                || matches!(
+                    details.rule.parse(),
+                    Ok(InternalRule::ContainmentEnded | InternalRule::ExecSessionAttributed)
+                ));
 
         Self {
             title: format!("{subject}{}", count_suffix(notification, &document)),

@@ -167,7 +167,12 @@ mod tests {
         // Populate the state with three arbitrary alerts.
         let mut state = State::default();
         let warning = 4.try_into().unwrap();
-        let alert = tiercel_state::internal_alert("Disk is full", warning, "", state.now());
+        let alert = tiercel_state::internal_alert(
+            "Tiercel internal: watchdog".parse().unwrap(),
+            warning,
+            "",
+            state.now(),
+        );
         let alerts = (1..=3).map(|fingerprint| {
             let mut stored = StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into());
             // An empty list would be omitted, and postcard can't decode without it.

@@ -9,17 +9,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tiercel_alert::{Alert, FieldValue, OriginKind, Priority, Text};
+use tiercel_alert::{Alert, FieldValue, InternalRule, OriginKind, Priority, Text};
 use tiercel_health::{CheckId, CheckResult, Component, ComponentKind, State};
 use tiercel_raft::{MemberId, describe_component};
 use tiercel_state::{
     AgentState, Agents, COMPONENT_STATE_FIELD, ReportedOutage, UnixMillis, internal_alert,
 };
-
-const FAILED_RULE: &str = "Tiercel internal: component failed";
-const DEGRADED_RULE: &str = "Tiercel internal: component degraded";
-const RECOVERED_RULE: &str = "Tiercel internal: component recovered";
-const PARTLY_RECOVERED_RULE: &str = "Tiercel internal: component partly recovered";
 
 /// Number of monitoring rounds (one per second) before a change between failed and degraded is
 /// reported.
@@ -253,12 +248,12 @@ fn origin_name(owner: &Owner, component: &str) -> String {
 /// Returns the internal alert for a component whose `changed` checks have a new state.
 fn alert(owner: &Owner, component: &Component, changed: &[&CheckResult], now: UnixMillis) -> Alert {
     let (rule, priority) = match component.state {
-        State::Ok => (RECOVERED_RULE, Priority::Notice),
+        State::Ok => (InternalRule::ComponentRecovered, Priority::Notice),
         State::Degraded | State::Failed if changed.iter().all(|check| check.state == State::Ok) => {
-            (PARTLY_RECOVERED_RULE, Priority::Notice)
+            (InternalRule::ComponentPartlyRecovered, Priority::Notice)
         }
-        State::Degraded => (DEGRADED_RULE, Priority::Warning),
-        State::Failed => (FAILED_RULE, Priority::Error),
+        State::Degraded => (InternalRule::ComponentDegraded, Priority::Warning),
+        State::Failed => (InternalRule::ComponentFailed, Priority::Error),
     };
 
     let text = |key: &str, value: &str| (Text::from(key), FieldValue::Text(value.into()));

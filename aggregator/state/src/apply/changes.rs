@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Text};
+use tiercel_alert::{Alert, InternalRule, Text};
 use tiercel_proto::{AlertId, Sequence};
 
 use crate::delivery::conversation::Subject;
@@ -18,8 +18,6 @@ use crate::{
     Effect, Incident, IncidentChange, NotificationEvent, State, StoredAlert, UnixMillis, direct_id,
     internal_alert,
 };
-
-const RULE: &str = "Incident changed";
 
 impl State {
     pub(super) fn publish_changes(
@@ -128,9 +126,10 @@ fn describe(incident: &Incident, now: UnixMillis) -> DigestEntry {
         incident.status.name(),
         incident.assignee.as_deref().unwrap_or("nobody")
     );
+    let rule = InternalRule::IncidentChanged;
     let alert = StoredAlert::from_cluster(&Alert {
         hostname: incident.origin.host.clone(),
-        ..internal_alert(RULE, incident.priority, &message, now)
+        ..internal_alert(rule, incident.priority, &message, now)
     });
     DigestEntry {
         incident: Some(incident.id),

@@ -3,14 +3,13 @@
 //! Any sender can make up an audit alert. A name is therefore only a label: it never replaces
 //! another name, and never affects grouping, routing or silences.
 
-use tiercel_alert::{Alert, Fingerprint, OriginKind, Priority, Text};
+use tiercel_alert::{Alert, Fingerprint, InternalRule, OriginKind, Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
 
 use crate::delivery::digest::DigestEntry;
 use crate::triage::recent_execs::RecentExec;
 use crate::{
-    Audience, EXEC_USER_RULE, Effect, Incident, Policy, Sender, State, StoredAlert, direct_id,
-    internal_alert,
+    Audience, Effect, Incident, Policy, Sender, State, StoredAlert, direct_id, internal_alert,
 };
 
 impl State {
@@ -121,9 +120,10 @@ impl State {
 
         let origin = &incident.origin;
         let message = format!("Audit events indicate an {}", origin.describe());
+        let rule = InternalRule::ExecSessionAttributed;
         let notice = StoredAlert::from_cluster(&Alert {
             hostname: incident.sender.name.clone(),
-            ..internal_alert(EXEC_USER_RULE, Priority::Notice, &message, self.now)
+            ..internal_alert(rule, Priority::Notice, &message, self.now)
         });
         let entry = DigestEntry {
             incident: Some(incident.id),

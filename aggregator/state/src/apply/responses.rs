@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::{Alert, Fingerprint, Text};
+use tiercel_alert::{Alert, Fingerprint, InternalRule, Text};
 use tiercel_proto::response::{Record, Requester};
 use tiercel_proto::{AlertId, Sequence};
 
@@ -18,8 +18,8 @@ use crate::delivery::outbox::{OutboxEntry, Purpose};
 use crate::triage::containments::containment_key;
 use crate::triage::incident::Recipient;
 use crate::{
-    CONTAINMENT_ENDED_RULE, Effect, Incident, IncidentStatus, MessageKey, Policy, Sender, State,
-    StoredAlert, direct_id, internal_alert,
+    Effect, Incident, IncidentStatus, MessageKey, Policy, Sender, State, StoredAlert, direct_id,
+    internal_alert,
 };
 
 impl State {
@@ -72,10 +72,12 @@ impl State {
     ) {
         let now = self.now;
 
+        let rule = InternalRule::ContainmentEnded;
+
         // If the incident stayed acknowledged, a new page would be acknowledged right away too.
         if incident.status == IncidentStatus::Acknowledged {
             self.incidents.update(incident.id, |incident| {
-                incident.reopen_keeping_assignee(Some(CONTAINMENT_ENDED_RULE.into()), now);
+                incident.reopen_keeping_assignee(Some(rule.name().into()), now);
             });
             self.announce_reopening(incident.id, effects);
         }
@@ -83,7 +85,7 @@ impl State {
         let message = format!("The agent reports that {}", record.describe());
         let notice = StoredAlert::from_cluster(&Alert {
             hostname: agent.name.clone(),
-            ..internal_alert(CONTAINMENT_ENDED_RULE, incident.priority, &message, now)
+            ..internal_alert(rule, incident.priority, &message, now)
         });
         let entry = DigestEntry {
             incident: Some(incident.id),

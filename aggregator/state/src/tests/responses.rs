@@ -1,6 +1,7 @@
 //! Tests for the records that agents send about response actions, such as killing a process. A
 //! record is added to an incident's log, up to a limit, and doesn't count as a finding.
 
+use tiercel_alert::InternalRule;
 use tiercel_proto::response::{Action, Outcome, Record, Requester};
 
 use super::*;
@@ -130,7 +131,9 @@ fn pause(id: u32, outcome: Outcome) -> Record {
 fn deliver_notices(state: &mut State) -> [Vec<Notification>; 3] {
     [("slack", Some("ts")), ("pager", Some("")), ("inbox", None)].map(|(receiver, reference)| {
         let mut delivered = deliver_due(state, receiver, reference);
-        delivered.retain(|notification| notification.content.rule() == CONTAINMENT_ENDED_RULE);
+        delivered.retain(|notification| {
+            notification.content.rule() == InternalRule::ContainmentEnded.name()
+        });
         delivered
     })
 }
@@ -269,8 +272,8 @@ fn expiry_reaches_a_receiver_whose_first_message_is_still_waiting() {
     let delivered = deliver_due(&mut state, "chat", None);
     assert_eq!(delivered.len(), 2);
     assert!(
-        delivered
-            .iter()
-            .any(|notification| notification.content.rule() == CONTAINMENT_ENDED_RULE)
+        delivered.iter().any(
+            |notification| notification.content.rule() == InternalRule::ContainmentEnded.name()
+        )
     );
 }

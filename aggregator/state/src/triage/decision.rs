@@ -126,7 +126,7 @@ pub enum IncidentEvent {
     /// An acknowledged incident was reopened by findings that its assignee hasn't seen. `rule` is
     /// the new finding's rule. It is `None` if the findings arrived before the acknowledgment but
     /// after the revision that the assignee saw. The end of a containment also reopens an incident,
-    /// with [`crate::CONTAINMENT_ENDED_RULE`].
+    /// with the `Containment ended` rule.
     Reopened {
         rule: Option<Text>,
     },

@@ -14,7 +14,7 @@ use tiercel_agent::scap;
 use tiercel_agent::self_protection::privileges;
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::{internal_alert, seccomp};
-use tiercel_alert::{Alert, Priority, Timestamp, TokenBucket};
+use tiercel_alert::{Alert, InternalRule, Priority, Timestamp, TokenBucket};
 use tiercel_detection::{Engine, OutputContext, RuleSet};
 use tracing::{error, info, warn};
 
@@ -139,7 +139,7 @@ impl Replay {
     }
 
     fn take_action(&mut self, action: DropAction, time: Timestamp) {
-        let rule = "Falco internal: syscall event drop";
+        let rule = InternalRule::ReplayedEventDrop;
         let message = format!("{rule}. 1 system calls dropped in last second.");
         match action {
             DropAction::Ignore => {}

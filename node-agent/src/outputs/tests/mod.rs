@@ -6,7 +6,7 @@ mod syslog;
 use std::fs;
 use std::path::Path;
 
-use tiercel_alert::{Priority, Timestamp};
+use tiercel_alert::{InternalRule, Priority, Timestamp};
 
 use super::queue::LANE_ALERTS_MAX;
 use super::*;
@@ -148,7 +148,7 @@ fn reopens_rotated_or_removed_file() {
         assert_eq!(
             tick(&mut outputs)
                 .iter()
-                .any(|alert| *alert.rule == *FILE_REMOVED_RULE),
+                .any(|alert| *alert.rule == *InternalRule::OutputFileRemoved.name()),
             is_reported,
             "{change}"
         );
@@ -255,7 +255,10 @@ fn urgent_alerts_overtake_flood_and_drops_are_reported() {
                 .count()
         };
         assert_eq!(
-            (count_at_start("urgent"), count_at_start(DROP_RULE)),
+            (
+                count_at_start("urgent"),
+                count_at_start(InternalRule::OutputDroppedAlerts.name())
+            ),
             (20, 1),
             "{flood:?}"
         );

@@ -6,8 +6,8 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use tiercel_alert::InternalRule;
 use tiercel_history::{Backend, HistoryError, Query};
-use tiercel_proto::journal::FLAGGED_RULE;
 use tiercel_proto::journal_search::{EXCERPT_MINUTES, Needle};
 use tiercel_proto::v1::{self, EntryId, JournalEntry, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
@@ -143,7 +143,7 @@ pub(crate) async fn flag_entry(
             let rule = incident
                 .rules
                 .iter()
-                .find(|rule| *rule.name == *FLAGGED_RULE)?;
+                .find(|rule| *rule.name == *InternalRule::ActivityFlagged.name())?;
             Some((incident.id, rule.alerts))
         }))
     };
@@ -169,7 +169,10 @@ pub(crate) async fn flag_entry(
     }
     Err(ApiError::Rejected {
         message: format!("{} raised the alert, but it has no incident yet", hit.agent),
-        hint: format!("search the alerts for \"{FLAGGED_RULE}\" in a moment"),
+        hint: format!(
+            "search the alerts for \"{}\" in a moment",
+            InternalRule::ActivityFlagged
+        ),
     })
 }
 

@@ -1,10 +1,10 @@
 //! Renders an incident's log, filtered by the user's scope.
 
+use tiercel_alert::InternalRule;
 use tiercel_proto::response::{Outcome, Requester};
 use tiercel_rest::{self as rest, LogEntryKind};
 use tiercel_state::{
-    Attribution, CONTAINMENT_ENDED_RULE, Classification, Decision, Incident, IncidentEvent,
-    LogEntry, SenderKind, rfc3339,
+    Attribution, Classification, Decision, Incident, IncidentEvent, LogEntry, SenderKind, rfc3339,
 };
 
 use crate::auth::Principal;
@@ -79,10 +79,14 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
             let (kind, action) = describe_decision(decision);
             (kind, format!("{author} {action}"))
         }
-        IncidentEvent::Reopened { rule } if rule.as_deref() == Some(CONTAINMENT_ENDED_RULE) => (
-            LogEntryKind::Reopened,
-            "reopened because a pause or isolation ended".to_owned(),
-        ),
+        IncidentEvent::Reopened { rule }
+            if rule.as_deref() == Some(InternalRule::ContainmentEnded.name()) =>
+        {
+            (
+                LogEntryKind::Reopened,
+                "reopened because a pause or isolation ended".to_owned(),
+            )
+        }
         IncidentEvent::Reopened { rule } => {
             // Only name the rule if the user can see one of its alerts.
             let visible = incident
