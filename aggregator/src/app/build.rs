@@ -364,7 +364,6 @@ impl Core {
             history: self.history.clone(),
             config: self.config.clone(),
             inputs: Arc::default(),
-            spool: Some(spool.clone()),
             credentials: Some(credentials.clone()),
             cluster: Some(self.cluster.clone()),
             scrape_lock: Arc::default(),

@@ -12,7 +12,6 @@ use tiercel_state::Batch;
 use tokio::sync::oneshot;
 
 use super::batcher::{Batcher, FOLLOWER_IN_FLIGHT_MAX, LEADER_IN_FLIGHT_MAX, Submission, Urgency};
-use super::metrics::IngestMetrics;
 use super::proposer::{Proposer, ReplyHandle};
 use crate::progress;
 
@@ -42,7 +41,6 @@ struct Flush;
 pub(super) struct BatcherActor {
     batcher: Batcher<ReplyHandle>,
     proposer: Proposer,
-    metrics: Arc<IngestMetrics>,
     history: Option<Arc<History>>,
     drain_waiters: Vec<oneshot::Sender<()>>,
     flush_scheduled: bool,
@@ -51,14 +49,12 @@ pub(super) struct BatcherActor {
 impl BatcherActor {
     pub(super) fn new(
         proposer: Proposer,
-        metrics: Arc<IngestMetrics>,
         history: Option<Arc<History>>,
         queue_bytes: usize,
     ) -> Self {
         Self {
             batcher: Batcher::new(queue_bytes),
             proposer,
-            metrics,
             history,
             drain_waiters: Vec::new(),
             flush_scheduled: false,
@@ -96,9 +92,6 @@ impl BatcherActor {
                 waiter.send(()).ok();
             }
         }
-        self.metrics
-            .pending_bytes
-            .set(self.batcher.pending_bytes() as f64);
     }
 
     /// Proposes the submissions as one command and notifies the batcher on completion.
@@ -108,14 +101,6 @@ impl BatcherActor {
         submissions: Vec<Submission<ReplyHandle>>,
         ctx: &mut Context<Self>,
     ) {
-        self.metrics.proposals.increment(1);
-        let items: usize = submissions
-            .iter()
-            .flat_map(|submission| &submission.batches)
-            .map(|batch| batch.items.len())
-            .sum();
-        self.metrics.proposed_items.increment(items as u64);
-
         let mut proposal = Box::pin(self.proposer.clone().propose(submissions));
         // The first poll submits the proposal. Polling here keeps proposals in order, regardless of
         // how their futures are scheduled later.

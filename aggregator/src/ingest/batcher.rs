@@ -156,10 +156,6 @@ impl<T> Batcher<T> {
             .all(|queue| queue.pending.is_empty() && queue.in_flight == 0)
     }
 
-    pub(super) fn pending_bytes(&self) -> usize {
-        self.critical.size.bytes + self.normal.size.bytes
-    }
-
     fn queue(&mut self, urgency: Urgency) -> &mut Queue<T> {
         match urgency {
             Urgency::Critical => &mut self.critical,
@@ -450,6 +446,6 @@ mod tests {
             CRITICAL_BYTES_MAX / per_submission,
             "critical alerts should have reserved capacity"
         );
-        assert!(batcher.pending_bytes() <= PENDING_BYTES_MAX);
+        assert!(batcher.critical.size.bytes + batcher.normal.size.bytes <= PENDING_BYTES_MAX);
     }
 }

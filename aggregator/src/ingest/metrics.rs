@@ -1,19 +1,14 @@
 //! Ingest metrics. Unlike the replicated counters, these reset on restart.
 
-use metrics::{Counter, Gauge, counter, gauge};
+use metrics::{Counter, counter};
 
 #[derive(Debug)]
 pub(super) struct IngestMetrics {
-    pub(super) batches: Counter,
-    pub(super) proposals: Counter,
-    pub(super) proposed_items: Counter,
-    pub(super) acked: Counter,
     pub(super) unconfirmed: Counter,
     pub(super) deferred_busy: Counter,
     pub(super) deferred_unknown_outcome: Counter,
     pub(super) deferred_other: Counter,
     pub(super) unknown_messages: Counter,
-    pub(super) pending_bytes: Gauge,
 }
 
 impl IngestMetrics {
@@ -26,23 +21,6 @@ impl IngestMetrics {
             )
         };
         Self {
-            batches: counter!(
-                description: "Batches received by this member.",
-                "tiercel_aggregator_ingest_batches_total",
-            ),
-            proposals: counter!(
-                description: "Proposals submitted by this member. Each contains one or more batches and \
-                     requires one fsync.",
-                "tiercel_aggregator_ingest_proposals_total",
-            ),
-            proposed_items: counter!(
-                description: "Items proposed by this member.",
-                "tiercel_aggregator_ingest_proposed_items_total",
-            ),
-            acked: counter!(
-                description: "Batches acked by this member.",
-                "tiercel_aggregator_ingest_batches_acked_total",
-            ),
             unconfirmed: counter!(
                 description: "Batches from an earlier agent run that this member could not confirm are in \
                      the history. Their alerts may be stored twice.",
@@ -52,10 +30,6 @@ impl IngestMetrics {
             deferred_unknown_outcome: deferred("unknown_outcome"),
             deferred_other: deferred("other"),
             unknown_messages: unknown_messages(),
-            pending_bytes: gauge!(
-                description: "Size of the alerts waiting to be proposed by this member.",
-                "tiercel_aggregator_ingest_pending_bytes",
-            ),
         }
     }
 }

@@ -574,17 +574,19 @@ fn finish_batch(
 
 fn record_metrics(submitter: &AlertSubmitter, outcome: &BatchOutcome) {
     let metrics = &submitter.metrics;
-    let counter = if let Some(v1::forward_response::Kind::Ack(_)) = outcome.response.kind {
-        &metrics.acked
-    } else if outcome.busy {
+    metrics.unconfirmed.increment(outcome.unconfirmed.into());
+    if let Some(v1::forward_response::Kind::Ack(_)) = outcome.response.kind {
+        return;
+    }
+
+    let deferred = if outcome.busy {
         &metrics.deferred_busy
     } else if outcome.outcome_unknown {
         &metrics.deferred_unknown_outcome
     } else {
         &metrics.deferred_other
     };
-    counter.increment(1);
-    metrics.unconfirmed.increment(outcome.unconfirmed.into());
+    deferred.increment(1);
 }
 
 impl LaneAddress {

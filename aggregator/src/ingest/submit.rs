@@ -61,7 +61,6 @@ pub fn start_in(
     history: Option<Arc<History>>,
     budget: Budget,
 ) -> AlertSubmitter {
-    let metrics = Arc::new(IngestMetrics::register());
     let heartbeats = Arc::new(HeartbeatBuffer::new(Instant::now()));
     let config = parser.config().clone();
 
@@ -69,7 +68,7 @@ pub fn start_in(
         cluster: cluster.clone(),
         config,
     };
-    let actor = BatcherActor::new(proposer, metrics.clone(), history, budget.queue_bytes);
+    let actor = BatcherActor::new(proposer, history, budget.queue_bytes);
     let batcher = BatcherActor::start_in_arbiter(arbiter, |_| actor);
 
     AlertSubmitter {
@@ -79,7 +78,7 @@ pub fn start_in(
         budget,
         windows: Windows::new(budget.queue_bytes),
         parser: Arc::new(parser),
-        metrics,
+        metrics: Arc::new(IngestMetrics::register()),
         heartbeats,
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CONCURRENT_CHANGES_MAX)),
@@ -172,7 +171,6 @@ impl AlertSubmitter {
         forwarded: bool,
         reservation: Option<Reservation>,
     ) -> impl Future<Output = Result<AdmitResult, ProposeError>> + Send + use<> {
-        self.metrics.batches.increment(batches.len() as u64);
         let (sender, receiver) = oneshot::channel();
         let submit = Submit {
             batches,

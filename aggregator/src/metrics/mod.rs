@@ -14,7 +14,7 @@ mod tests;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::SystemTime;
 
 use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_api::InputStats;
@@ -28,10 +28,9 @@ use tiercel_aggregator_config::{ConfigStatus, CurrentConfig};
 use tiercel_api::{ClusterView, ReplicatedCounters};
 use tiercel_history::{History, HistoryStats};
 use tiercel_notify::Receivers;
-use tiercel_raft::{Cluster, ClusterStatus, Health, Role};
-use tiercel_state::{ArchiveProgress, FailureReason, UnixMillis};
+use tiercel_raft::{Cluster, ClusterStatus, Health};
+use tiercel_state::{ArchiveProgress, FailureReason};
 
-use crate::ingest::MemorySpool;
 use exposition::Exposition;
 
 /// The data sources for `/metrics`.
@@ -46,8 +45,6 @@ pub struct Metrics {
     pub config: CurrentConfig,
     /// Requests to the HTTP input.
     pub inputs: Arc<InputStats>,
-    /// HTTP input alerts that are waiting to be committed.
-    pub spool: Option<MemorySpool>,
     pub credentials: Option<Credentials>,
     /// Used to choose a single member to export the Falco event metrics, because Falco dashboards
     /// sum them across members.
@@ -99,14 +96,11 @@ impl Metrics {
         write_attempts(&mut exposition, &self.config.get().receivers);
         write_archives(&mut exposition, &self.config.get().receivers, &replicated);
 
-        if let Some(spool) = &self.spool {
-            exposition.single(names::INPUT_PENDING_BYTES, spool.pending_bytes());
-        }
         if let Some(cluster) = &self.cluster {
             let streams = cluster.connected_agents().load(Ordering::Relaxed);
             exposition.single(names::INGEST_STREAMS, streams);
         }
-        write_history(&mut exposition, &history, series.len());
+        write_history(&mut exposition, &history);
         if let Some(credentials) = &self.credentials {
             write_certificate(&mut exposition, credentials.not_after(), SystemTime::now());
             exposition.by_label(
@@ -125,20 +119,15 @@ fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) 
     for (family, value) in [
         (names::ACCEPTED, counters.accepted),
         (names::RETRANSMITTED, counters.retransmitted),
-        (names::INVALID, counters.invalid),
         (names::ALERTMANAGER_INVALID, counters.invalid),
         (
             names::ACKED_BY_PREVIOUS_CLUSTER,
             counters.acked_by_previous_cluster,
         ),
-        (names::PRODUCERS_EXPIRED, counters.producers_expired),
         (names::OVERFLOWED, counters.overflowed),
-        (names::INCIDENTS_OPENED, counters.incidents),
         (names::INCIDENTS_EXPIRED, counters.incidents_expired),
-        (names::NOTIFICATIONS, counters.notifications),
         (names::NOTIFICATIONS_DELIVERED, counters.delivered),
         (names::NOTIFICATIONS_CANCELED, counters.canceled),
-        (names::NOTIFICATIONS_RESENT, counters.resent),
         (names::MESSAGES_EVICTED, counters.messages_evicted),
         (names::DEAD_LETTERS_EVICTED, counters.dead_letters_evicted),
         (
@@ -146,11 +135,8 @@ fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) 
             counters.inhibition_sources_dropped,
         ),
         (names::EXECS_EVICTED, counters.execs_evicted),
-        (names::FINDINGS_PENDING, replicated.waiting_alerts),
         (names::DEAD_LETTERS, replicated.dead_letters as u64),
         (names::AGENT_LIMIT_EXCEEDED, replicated.agent_limit_exceeded),
-        (names::NOTIFICATION_RETRIES, counters.retries),
-        (names::RESULT_UNKNOWN, counters.result_unknown),
         (names::IMBALANCE, replicated.imbalance),
     ] {
         exposition.single(family, value);
@@ -169,15 +155,12 @@ fn write_labeled_counters(exposition: &mut Exposition, replicated: &ReplicatedCo
         "reason",
         counters.rejected_batches(),
     );
-    exposition.by_label(names::ROUTED, "outcome", counters.routed_by_outcome());
 
-    for family in [names::SILENCES, names::ALERTMANAGER_SILENCES] {
-        let silences = replicated
-            .silences
-            .iter()
-            .map(|(state, count)| (state.name(), count));
-        exposition.by_label(family, "state", silences);
-    }
+    let silences = replicated
+        .silences
+        .iter()
+        .map(|(state, count)| (state.name(), count));
+    exposition.by_label(names::ALERTMANAGER_SILENCES, "state", silences);
 
     // Falco alerts never resolve, so there's no `resolved` sample.
     exposition.by_label(
@@ -234,29 +217,9 @@ fn write_pending_notifications(exposition: &mut Exposition, replicated: &Replica
     }
 }
 
-/// Writes this member's role, the member counts and the log indexes. The leader ID is 0 if there's
+/// Writes the term, the leader and the log indexes. The leader ID is 0 if there's
 /// no leader. Other unknown values are omitted.
 fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
-    let mut roles = exposition.family(names::RAFT_ROLE);
-    for role in [
-        Role::Leader,
-        Role::Follower,
-        Role::Candidate,
-        Role::Learner,
-        Role::Stopping,
-    ] {
-        roles.sample(&[("role", role.name())], u8::from(status.role == role));
-    }
-
-    let voters = status
-        .members
-        .iter()
-        .filter(|member| member.is_voter)
-        .count();
-    let mut members = exposition.family(names::RAFT_MEMBERS);
-    members.sample(&[("voter", "true")], voters);
-    members.sample(&[("voter", "false")], status.members.len() - voters);
-
     for (family, value) in [
         (names::RAFT_TERM, Some(status.term)),
         (
@@ -266,7 +229,6 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
         (names::RAFT_LEADER, Some(status.leader.unwrap_or(0))),
         (names::RAFT_LAST_LOG, status.last_log_index),
         (names::RAFT_APPLIED, status.applied_index),
-        (names::RAFT_SNAPSHOT, status.snapshot_index),
     ] {
         if let Some(value) = value {
             exposition.single(family, value);
@@ -275,17 +237,10 @@ fn write_raft(exposition: &mut Exposition, status: &ClusterStatus) {
     if let Some(last_contact_ms) = status.last_quorum_contact_ms {
         exposition.single(names::RAFT_LAST_QUORUM_CONTACT, seconds(last_contact_ms));
     }
-
-    let mut match_indexes = exposition.family(names::RAFT_MATCH_INDEX);
-    for member in &status.members {
-        if let Some(index) = member.match_index {
-            match_indexes.sample(&[("member", &member.member_id.to_string())], index);
-        }
-    }
 }
 
 /// Writes this member's component, log, peer, backup and disk metrics. Each component has one
-/// sample per state, set to 1 for the current state. Missing backup timestamps are 0.
+/// sample per state, set to 1 for the current state. A missing backup timestamp is 0.
 fn write_health(exposition: &mut Exposition, health: &Health) {
     let mut states = exposition.family(names::COMPONENT_STATE);
     for component in health.components() {
@@ -303,11 +258,9 @@ fn write_health(exposition: &mut Exposition, health: &Health) {
     write_peers(exposition, health);
 
     if let Some(backups) = &health.backups {
-        let timestamp = |at: Option<UnixMillis>| seconds(at.unwrap_or_default().0);
-        let failed_at = backups.failure.as_ref().map(|failure| failure.at);
+        let succeeded_at = backups.succeeded_at.unwrap_or_default();
         exposition.single(names::BACKUP_INTERVAL, seconds(backups.interval_ms));
-        exposition.single(names::BACKUP_SUCCEEDED_AT, timestamp(backups.succeeded_at));
-        exposition.single(names::BACKUP_FAILED_AT, timestamp(failed_at));
+        exposition.single(names::BACKUP_SUCCEEDED_AT, seconds(succeeded_at.0));
     }
     if let Some(disk) = health.disk {
         exposition.single(names::DISK_FREE, disk.free_bytes);
@@ -348,7 +301,6 @@ fn write_peers(exposition: &mut Exposition, health: &Health) {
 }
 
 fn write_config(exposition: &mut Exposition, status: &ConfigStatus) {
-    exposition.single(names::CONFIG_VERSION, status.version);
     exposition.single(
         names::CONFIG_RELOAD_SUCCESSFUL,
         u8::from(status.file_errors.is_empty() && status.shared_file_errors.is_empty()),
@@ -417,16 +369,13 @@ fn write_archives(
     }
 }
 
-fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series_count: usize) {
+fn write_history(exposition: &mut Exposition, stats: &HistoryStats) {
     for (family, value) in [
-        (names::HISTORY_ALERTS, stats.totals.alerts),
         (names::HISTORY_BYTES, stats.totals.bytes),
         (names::HISTORY_MISSING, stats.totals.missing),
         (names::HISTORY_QUEUED, stats.queued_alerts as u64),
         (names::HISTORY_DROPPED, stats.dropped_alerts),
         (names::HISTORY_CACHE_EVICTED, stats.cache_evictions),
-        (names::HISTORY_ERRORS, stats.write_errors),
-        (names::SERIES, series_count as u64),
         (names::SERIES_OVERFLOW, stats.overflow_series_alerts),
     ] {
         exposition.single(family, value);
@@ -435,24 +384,14 @@ fn write_history(exposition: &mut Exposition, stats: &HistoryStats, series_count
     let mut removed = exposition.family(names::HISTORY_REMOVED);
     removed.sample(&[("reason", "expired")], stats.expired_alerts);
     removed.sample(&[("reason", "evicted")], stats.evicted_alerts);
-    if let Some(head) = stats.totals.head {
-        exposition.single(names::HISTORY_NEWEST, seconds(head.received_at.0));
-    }
 }
 
 fn write_certificate(exposition: &mut Exposition, not_after: SystemTime, now: SystemTime) {
-    let expires_at = unix_seconds(not_after);
-    exposition.single(names::CERTIFICATE_EXPIRES_AT, expires_at);
-    exposition.single(
-        names::CERTIFICATE_EXPIRES_IN,
-        (expires_at - unix_seconds(now)).round(),
-    );
-}
-
-fn unix_seconds(time: SystemTime) -> f64 {
-    time.duration_since(UNIX_EPOCH)
-        .unwrap_or_default()
-        .as_secs_f64()
+    let remaining_seconds = match not_after.duration_since(now) {
+        Ok(remaining) => remaining.as_secs_f64(),
+        Err(expired) => -expired.duration().as_secs_f64(),
+    };
+    exposition.single(names::CERTIFICATE_EXPIRES_IN, remaining_seconds.round());
 }
 
 #[expect(
@@ -482,7 +421,6 @@ impl Metrics {
             }
             .into(),
             inputs: Arc::default(),
-            spool: None,
             credentials: None,
             cluster: None,
             scrape_lock: Arc::default(),

@@ -17,10 +17,6 @@ pub(super) const SIDEKICK_EVENTS: Family = counter(
     "falcosecurity_falcosidekick_falco_events_total",
     "Alerts, with falcosidekick labels. Priority 8 is emergency and 1 is debug.",
 );
-pub(super) const INPUT_PENDING_BYTES: Family = gauge(
-    "tiercel_aggregator_http_input_pending_bytes",
-    "Size of the alerts from this member's HTTP input that are waiting to be committed.",
-);
 
 // Alertmanager-compatible metrics.
 pub(super) const ALERTMANAGER_RECEIVED: Family = counter(
@@ -39,10 +35,6 @@ pub(super) const BUILD_INFO: Family = gauge(
     "A constant 1, labeled with the aggregator version.",
 );
 
-pub(super) const CONFIG_VERSION: Family = gauge(
-    "tiercel_aggregator_config_version",
-    "Shared configuration version in use on this member, or 0 if the cluster doesn't have one yet.",
-);
 // Alertmanager has a metric with the same suffix and meaning.
 pub(super) const CONFIG_RELOAD_SUCCESSFUL: Family = gauge(
     "tiercel_aggregator_config_last_reload_successful",
@@ -68,10 +60,6 @@ pub(super) const RETRANSMITTED: Family = counter(
     "tiercel_aggregator_ingest_retransmitted_total",
     "Alerts received again with the same ID (replicated).",
 );
-pub(super) const INVALID: Family = counter(
-    "tiercel_aggregator_ingest_invalid_total",
-    "Invalid alerts received (replicated).",
-);
 pub(super) const ACKED_BY_PREVIOUS_CLUSTER: Family = counter(
     "tiercel_aggregator_ingest_acked_by_previous_cluster_total",
     "Alerts that agents skipped because they were acked by a previous cluster whose state was \
@@ -85,21 +73,9 @@ pub(super) const REJECTED_BATCHES: Family = counter(
     "tiercel_aggregator_ingest_batches_rejected_total",
     "Rejected batches by reason (replicated).",
 );
-pub(super) const PRODUCERS_EXPIRED: Family = counter(
-    "tiercel_aggregator_producers_expired_total",
-    "Producers (agent spool lanes) that expired due to inactivity (replicated).",
-);
 pub(super) const OVERFLOWED: Family = counter(
     "tiercel_aggregator_alerts_overflowed_total",
     "Alerts added to an overflow incident because their sender exceeded its quota (replicated).",
-);
-pub(super) const ROUTED: Family = counter(
-    "tiercel_aggregator_routed_alerts_total",
-    "Routed alerts by outcome, counted once per receiver (replicated).",
-);
-pub(super) const NOTIFICATIONS: Family = counter(
-    "tiercel_aggregator_notifications_total",
-    "Notifications created (replicated).",
 );
 pub(super) const NOTIFICATIONS_DELIVERED: Family = counter(
     "tiercel_aggregator_notifications_delivered_total",
@@ -113,18 +89,9 @@ pub(super) const INCIDENTS: Family = gauge(
     "tiercel_aggregator_incidents",
     "Incidents by status. Closed incidents are kept for 90 days, and true positives longer (replicated).",
 );
-pub(super) const INCIDENTS_OPENED: Family = counter(
-    "tiercel_aggregator_incidents_opened_total",
-    "Incidents opened for triage (replicated).",
-);
 pub(super) const INCIDENTS_EXPIRED: Family = counter(
     "tiercel_aggregator_incidents_expired_total",
     "Incidents that expired without being triaged because their sender exceeded its quota \
-     (replicated).",
-);
-pub(super) const FINDINGS_PENDING: Family = gauge(
-    "tiercel_aggregator_findings_pending",
-    "Findings waiting to be sent in a reply, group or summary, counted once per receiver \
      (replicated).",
 );
 pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
@@ -148,17 +115,9 @@ pub(super) const DEAD_LETTERS_EVICTED: Family = counter(
     "tiercel_aggregator_dead_letters_evicted_total",
     "Dead letters evicted because the limit was reached (replicated).",
 );
-pub(super) const NOTIFICATIONS_RESENT: Family = counter(
-    "tiercel_aggregator_notifications_resent_total",
-    "Dead letters resent (replicated).",
-);
 pub(super) const NOTIFICATIONS_CANCELED: Family = counter(
     "tiercel_aggregator_notifications_canceled_total",
     "Pending notifications canceled by a silence or replaced by a later incident change (replicated).",
-);
-pub(super) const SILENCES: Family = gauge(
-    "tiercel_aggregator_silences",
-    "Silences by state (replicated).",
 );
 pub(super) const AGENTS: Family = gauge(
     "tiercel_aggregator_agents",
@@ -168,14 +127,6 @@ pub(super) const AGENT_LIMIT_EXCEEDED: Family = counter(
     "tiercel_aggregator_agent_limit_exceeded_total",
     "Heartbeats from agents that could not be registered because the agent limit was reached \
      (replicated).",
-);
-pub(super) const NOTIFICATION_RETRIES: Family = counter(
-    "tiercel_aggregator_notification_retries_total",
-    "Failed delivery attempts scheduled for retry (replicated).",
-);
-pub(super) const RESULT_UNKNOWN: Family = counter(
-    "tiercel_aggregator_notification_result_unknown_total",
-    "Delivery attempts with an unknown result (replicated).",
 );
 pub(super) const IMBALANCE: Family = gauge(
     "tiercel_aggregator_accounting_imbalance",
@@ -211,10 +162,6 @@ pub(super) const INGEST_STREAMS: Family = gauge(
     "tiercel_aggregator_ingest_streams",
     "Agents connected to this member.",
 );
-pub(super) const RAFT_ROLE: Family = gauge(
-    "tiercel_aggregator_raft_role",
-    "1 for this member's current Raft role, 0 for the other roles.",
-);
 pub(super) const RAFT_TERM: Family = gauge("tiercel_aggregator_raft_term", "Current Raft term.");
 pub(super) const RAFT_HAS_LEADER: Family = gauge(
     "tiercel_aggregator_raft_has_leader",
@@ -232,21 +179,9 @@ pub(super) const RAFT_APPLIED: Family = gauge(
     "tiercel_aggregator_raft_applied_index",
     "Index of the last log entry applied by this member.",
 );
-pub(super) const RAFT_SNAPSHOT: Family = gauge(
-    "tiercel_aggregator_raft_snapshot_index",
-    "Index of the last log entry in this member's snapshot.",
-);
 pub(super) const RAFT_LAST_QUORUM_CONTACT: Family = gauge(
     "tiercel_aggregator_raft_last_quorum_contact_seconds",
     "Time since a quorum last responded to this leader. Absent on followers.",
-);
-pub(super) const RAFT_MEMBERS: Family = gauge(
-    "tiercel_aggregator_raft_members",
-    "Cluster members, including learners.",
-);
-pub(super) const RAFT_MATCH_INDEX: Family = gauge(
-    "tiercel_aggregator_raft_match_index",
-    "Index of the last log entry replicated to each member. Absent on followers.",
 );
 pub(super) const RAFT_LOG_BYTES: Family = gauge(
     "tiercel_aggregator_raft_log_size_bytes",
@@ -283,10 +218,6 @@ pub(super) const BACKUP_SUCCEEDED_AT: Family = gauge(
     "Timestamp of the newest backup in this member's backup directory, or 0 if there is none. \
      Aggregate across members with max.",
 );
-pub(super) const BACKUP_FAILED_AT: Family = gauge(
-    "tiercel_aggregator_backup_last_failure_timestamp_seconds",
-    "Timestamp of this member's last failed backup, or 0 if the last attempt succeeded.",
-);
 pub(super) const DISK_FREE: Family = gauge(
     "tiercel_aggregator_disk_free_bytes",
     "Free disk space in data_dir.",
@@ -294,10 +225,6 @@ pub(super) const DISK_FREE: Family = gauge(
 pub(super) const DISK_TOTAL: Family = gauge(
     "tiercel_aggregator_disk_size_bytes",
     "Size of the disk that contains data_dir.",
-);
-pub(super) const HISTORY_ALERTS: Family = gauge(
-    "tiercel_aggregator_history_alerts",
-    "Alerts in the history.",
 );
 pub(super) const HISTORY_BYTES: Family = gauge(
     "tiercel_aggregator_history_bytes",
@@ -324,18 +251,6 @@ pub(super) const HISTORY_REMOVED: Family = counter(
     "tiercel_aggregator_history_removed_alerts_total",
     "Alerts removed from the history: expired by retention_time, or evicted by retention_size.",
 );
-pub(super) const HISTORY_ERRORS: Family = counter(
-    "tiercel_aggregator_history_write_errors_total",
-    "Failed history writes. Writes are retried automatically.",
-);
-pub(super) const HISTORY_NEWEST: Family = gauge(
-    "tiercel_aggregator_history_newest_timestamp_seconds",
-    "Timestamp of the newest alert in the history.",
-);
-pub(super) const SERIES: Family = gauge(
-    "tiercel_aggregator_event_series",
-    "Number of falco_events series. Beyond the limit, alerts are labeled 'other'.",
-);
 pub(super) const SERIES_OVERFLOW: Family = counter(
     "tiercel_aggregator_event_series_overflow_alerts_total",
     "Alerts labeled 'other' because the series limit was reached.",
@@ -344,10 +259,6 @@ pub(super) const CONNECTIONS_REJECTED: Family = counter(
     "tiercel_aggregator_connections_rejected_total",
     "Connections and requests that this member rejected because the TLS handshake failed or a \
      limit was exceeded, by reason.",
-);
-pub(super) const CERTIFICATE_EXPIRES_AT: Family = gauge(
-    "tiercel_aggregator_certificate_expiration_timestamp_seconds",
-    "Expiration time of this member's certificate.",
 );
 pub(super) const CERTIFICATE_EXPIRES_IN: Family = gauge(
     "tiercel_aggregator_certificate_expiry_seconds",

@@ -75,20 +75,12 @@ fn replicated_counters_are_exported() {
 #[test]
 fn cluster_state_is_exported() {
     let text = render_metrics();
-    assert_has_line(&text, "tiercel_aggregator_raft_role{role=\"leader\"} 1");
-    assert_has_line(&text, "tiercel_aggregator_raft_role{role=\"follower\"} 0");
     assert_has_line(&text, "tiercel_aggregator_raft_applied_index 41");
-    assert_has_line(&text, "tiercel_aggregator_raft_members{voter=\"true\"} 2");
-    assert_has_line(
-        &text,
-        "tiercel_aggregator_raft_match_index{member=\"2\"} 40",
-    );
     assert_has_line(
         &text,
         "tiercel_aggregator_raft_last_quorum_contact_seconds 0.25",
     );
     assert_has_line(&text, "tiercel_aggregator_disk_free_bytes 60");
-    assert_has_line(&text, "tiercel_aggregator_history_alerts 2");
     assert_has_line(
         &text,
         "tiercel_aggregator_notification_attempts_total{receiver=\"audit\",kind=\"file\",outcome=\"delivered\"} 0",
@@ -179,9 +171,5 @@ fn certificate_expiration_is_exported() {
     let now = UNIX_EPOCH + Duration::from_secs(1_000);
     write_certificate(&mut exposition, now + Duration::from_secs(60), now);
     let text = exposition.finish();
-    assert_has_line(
-        &text,
-        "tiercel_aggregator_certificate_expiration_timestamp_seconds 1060",
-    );
     assert_has_line(&text, "tiercel_aggregator_certificate_expiry_seconds 60");
 }

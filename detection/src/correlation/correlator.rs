@@ -29,7 +29,6 @@ const EXPIRY_INTERVAL_NS_MIN: u64 = 1_000_000_000;
 pub struct CorrelationCounters {
     /// Step matches. An event counts once for each step it matches.
     pub hits: u64,
-    pub alerts: u64,
     /// Entries that were removed because they were older than `within`.
     pub expired: u64,
     /// Unexpired entries that were removed to stay within the memory limit.
@@ -395,7 +394,6 @@ impl State {
     }
 
     fn complete(&mut self, hit: Hit, steps: Vec<StepEvent>, duration_ns: u64) -> Match {
-        self.counters.alerts += 1;
         let count = self
             .correlation
             .steps

@@ -165,10 +165,7 @@ impl CaptureActor {
         };
 
         match self.detect.try_send(batch) {
-            Ok(()) => {
-                self.metrics.queued.increment(1);
-                true
-            }
+            Ok(()) => true,
             Err(SendError::Full(batch)) => {
                 self.pending = Some(batch);
                 false
@@ -443,7 +440,6 @@ impl Handler<StopCapture> for CaptureActor {
         self.finished = true;
         let report = self.source.drops();
         self.metrics.publish(&report);
-        self.metrics.queued.increment(last_batches.len() as f64);
 
         // Unlike a normal turn, the final flush waits for room in the detection mailbox.
         let detect = self.detect.clone();

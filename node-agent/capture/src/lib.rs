@@ -47,7 +47,6 @@ pub use kernel::{
 };
 pub use kernel_event::{Class, KernelEvent};
 pub use map_access::BpfMapError;
-pub use metrics::queued_batches;
 pub use probe::{FIRST_PROBE_TIMEOUT, ProbeArrivals};
 pub use scope::{Scope, ScopeError};
 pub use source::{NoEvents, Progress, ReadResult, Repair, Source, SourceError};

@@ -2,8 +2,8 @@
 
 use std::collections::HashMap;
 
-use metrics::{Counter, Gauge};
-use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
+use metrics::Counter;
+use tiercel_agent_host::metrics::{counter, counter_with, gauge_with};
 
 use super::{CapabilityMatrix, Class, DropReport, HookState};
 
@@ -43,7 +43,6 @@ pub(super) struct CaptureMetrics {
     processes_untracked: Counter,
     filtered_by_values: Counter,
     filtered_by_path: Counter,
-    pub(super) queued: Gauge,
 }
 
 impl Default for CaptureMetrics {
@@ -77,7 +76,6 @@ impl Default for CaptureMetrics {
             ),
             filtered_by_values: filtered_counter("values"),
             filtered_by_path: filtered_counter("path"),
-            queued: queued_batches(),
         }
     }
 }
@@ -174,15 +172,6 @@ fn cpu_counters(cpu: u16) -> [Counter; 2] {
             &labels,
         ),
     ]
-}
-
-/// Returns the gauge for the detection queue length. Capture increments it and detection decrements
-/// it.
-pub fn queued_batches() -> Gauge {
-    gauge(
-        "tiercel_agent_detect_queue_batches",
-        "Event batches queued for detection.",
-    )
 }
 
 /// Publishes the state of each hook.

@@ -56,7 +56,7 @@ pub use host::{
 pub use linux_host::LinuxHost;
 pub use linux_host::cgroups::select as select_cgroup;
 pub use linux_host::resolve::ProcessRoot;
-pub use metrics::EnrichMetrics;
+pub use metrics::publish_metrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
 pub use sockets::Listener;
 

@@ -12,7 +12,6 @@ use tiercel_agent_capture::actor::{CaptureActor, SendProbe, StopCapture};
 use tiercel_agent_capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
 use tiercel_agent_host::clock::now;
 use tiercel_agent_host::health::{Check, report_problem};
-use tiercel_agent_host::metrics::gauge;
 use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, StopReason};
 use tiercel_agent_journal::Journal;
 use tiercel_agent_response::ResponderHandle;
@@ -335,14 +334,7 @@ fn start_self_protection(
     detect: &Addr<DetectActor>,
     capture: &Addr<CaptureActor>,
 ) -> Option<Addr<SelfProtectionActor>> {
-    let monitor = Monitor::start(options, now(), context);
-    gauge(
-        "tiercel_agent_self_protection_active",
-        "Whether the self-protection BPF programs are loaded.",
-    )
-    .set(if monitor.is_ok() { 1.0 } else { 0.0 });
-
-    match monitor {
+    match Monitor::start(options, now(), context) {
         Ok(monitor) => {
             let detect = detect.clone().recipient();
             let capture = capture.clone().recipient();

@@ -16,7 +16,7 @@ use tiercel_agent_host::host_files::is_agent_alone;
 use tiercel_agent_host::metrics::{counter, gauge_with};
 use tiercel_agent_host::shutdown::{FailureReporter, ShutdownReport};
 use tiercel_agent_host::ticker;
-use tiercel_agent_uplink::{ConnectionState, UplinkHandle, UplinkMetrics};
+use tiercel_agent_uplink::{ConnectionState, UplinkHandle};
 use tiercel_health::{Check, CheckResult, Component, OnFailure, State};
 use tracing::{info, warn};
 
@@ -110,10 +110,9 @@ impl Supervision {
         ));
 
         // The status server calls `refresh_metrics` before each metrics scrape.
-        let uplink = uplink.map(|uplink| (uplink, UplinkMetrics::default()));
         let refresh_metrics = Box::new(move || {
-            if let Some((uplink, metrics)) = &uplink {
-                metrics.publish(&uplink.status());
+            if let Some(uplink) = &uplink {
+                uplink.status().publish_metrics();
             }
         });
 

@@ -377,6 +377,7 @@ impl Actor for DetectActor {
     fn started(&mut self, ctx: &mut Self::Context) {
         report_progress(Check::Detect);
         ctx.set_mailbox_capacity(MAILBOX_BATCHES_MAX);
+        self.metrics.publish(&mut self.detector);
         self.refresh_capture();
 
         run_when_notified(ticker::every(HEARTBEAT_INTERVAL), ctx, Self::wake);
@@ -391,7 +392,6 @@ impl Handler<KernelEventBatch> for DetectActor {
     type Result = ();
 
     fn handle(&mut self, KernelEventBatch(mut batch): KernelEventBatch, ctx: &mut Self::Context) {
-        self.metrics.queued.decrement(1);
         let events = batch.len();
 
         // Probe events exist only to verify that captured events reach this actor, so record their

@@ -7,9 +7,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use metrics::{Counter, Gauge, Label};
-use tiercel_agent_capture::queued_batches;
-use tiercel_agent_enrich::EnrichMetrics;
-use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
+use tiercel_agent_host::metrics::{counter, counter_with, gauge_with};
 use tiercel_alert::{Alert, Text};
 use tiercel_detection::correlation::CorrelationCounters;
 
@@ -26,38 +24,26 @@ pub(super) struct DetectMetrics {
     audit_events: Counter,
     delayed: Counter,
     without_metadata: Counter,
-    pending: Gauge,
     hash_timeouts: Counter,
-    enrich: EnrichMetrics,
     out_of_order: Counter,
     correlations: BTreeMap<Text, CorrelationMetrics>,
     alerts: Counter,
     alerts_by_rule: HashMap<Text, Counter>,
     /// Alerts dropped because the uplink stopped.
     pub(super) alerts_dropped: Counter,
-    /// Batches queued between capture and detection.
-    pub(super) queued: Gauge,
 }
 
 #[derive(Debug)]
 struct CorrelationMetrics {
     /// In the same order as [`CORRELATION_COUNTERS`].
-    counters: [Counter; 5],
+    counters: [Counter; 3],
     bytes: Gauge,
 }
 
-const CORRELATION_COUNTERS: [(&str, &str); 5] = [
+const CORRELATION_COUNTERS: [(&str, &str); 3] = [
     (
         "tiercel_agent_correlation_hits_total",
         "Events that matched a step, by correlation.",
-    ),
-    (
-        "tiercel_agent_correlation_alerts_total",
-        "Alerts, by correlation.",
-    ),
-    (
-        "tiercel_agent_correlation_expired_total",
-        "Partial matches that expired at the end of their `within` window.",
     ),
     (
         "tiercel_agent_correlation_evicted_total",
@@ -84,19 +70,11 @@ impl CorrelationMetrics {
     }
 
     fn add(&self, counters: CorrelationCounters) {
-        let CorrelationCounters {
-            hits,
-            alerts,
-            expired,
-            evicted,
-            missing_key,
-            bytes,
-        } = counters;
-        let counts = [hits, alerts, expired, evicted, missing_key];
+        let counts = [counters.hits, counters.evicted, counters.missing_key];
         for (counter, count) in self.counters.iter().zip(counts) {
             counter.increment(count);
         }
-        self.bytes.set(bytes as f64);
+        self.bytes.set(counters.bytes as f64);
     }
 }
 
@@ -136,11 +114,6 @@ impl Default for DetectMetrics {
                 "tiercel_agent_hash_timeouts_total",
                 "Alerts and events processed without a hash because it was not ready in time.",
             ),
-            pending: gauge(
-                "tiercel_agent_container_events_pending",
-                "Events currently waiting for container metadata.",
-            ),
-            enrich: EnrichMetrics::default(),
             out_of_order: counter(
                 "tiercel_agent_correlation_unordered_total",
                 "Events correlated out of order because the reordering queue was full.",
@@ -156,7 +129,6 @@ impl Default for DetectMetrics {
                 "Alerts dropped before they reached the spool, by reason.",
                 &[("reason", "uplink_stopped")],
             ),
-            queued: queued_batches(),
         }
     }
 }
@@ -182,10 +154,9 @@ impl DetectMetrics {
         let pending = detector.pending_counts();
         self.delayed.absolute(pending.delayed);
         self.without_metadata.absolute(pending.without_metadata);
-        self.pending.set(pending.pending as f64);
         self.hash_timeouts.absolute(detector.hash_timeouts());
 
-        self.enrich.publish(detector.enricher());
+        tiercel_agent_enrich::publish_metrics(detector.enricher());
         self.out_of_order
             .absolute(detector.engines().out_of_order());
         for (name, counters) in detector.engines().take_correlation_counters() {

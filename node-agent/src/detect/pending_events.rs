@@ -23,8 +23,6 @@ pub struct PendingCounts {
     pub delayed: u64,
     /// Events that were evaluated without metadata.
     pub without_metadata: u64,
-    /// Events that are currently delayed.
-    pub pending: u64,
 }
 
 /// The delayed events, oldest first.
@@ -128,10 +126,7 @@ impl PendingEvents {
     }
 
     pub(super) fn counts(&self) -> PendingCounts {
-        PendingCounts {
-            pending: self.events.len() as u64,
-            ..self.counts
-        }
+        self.counts
     }
 }
 
@@ -212,10 +207,10 @@ mod tests {
             pending.counts(),
             PendingCounts {
                 delayed: 3,
-                without_metadata: 0,
-                pending: 1
+                without_metadata: 0
             }
         );
+        assert_eq!(pending.events.len(), 1);
     }
 
     #[test]
@@ -231,10 +226,10 @@ mod tests {
             pending.counts(),
             PendingCounts {
                 delayed: 1,
-                without_metadata: 2,
-                pending: 0
+                without_metadata: 2
             }
         );
+        assert_eq!(pending.events.len(), 0);
     }
 
     #[test]

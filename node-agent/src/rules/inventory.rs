@@ -179,8 +179,8 @@ impl RuleChanges {
     }
 }
 
-/// Change kinds, as named in alerts and metrics.
-pub(super) const CHANGE_KINDS: [&str; 4] = ["added", "removed", "changed", "inactive"];
+/// Change kinds, as named in alerts.
+const CHANGE_KINDS: [&str; 4] = ["added", "removed", "changed", "inactive"];
 
 /// Returns the rule that was skipped because of `diagnostic`, if any.
 fn skipped_rule(diagnostic: &Diagnostic) -> Option<(Text, InactiveReason)> {

@@ -20,7 +20,7 @@ use tracing::{debug, error, info};
 use super::bundles::{Bundles, Step};
 use super::express::ExpressLane;
 use super::files::{LoadedRules, PulledRules, expanded_paths};
-use super::inventory::{CHANGE_KINDS, RuleChanges};
+use super::inventory::RuleChanges;
 use super::loader::{Outcome, RuleLoader};
 use super::state::SharedRulesStatus;
 use super::watch::RuleWatch;
@@ -92,9 +92,6 @@ impl Reloader {
         // Initialize the counters to zero so that the first failure shows up as an increase.
         for result in ["loaded", "failed"] {
             count_reload(result, 0);
-        }
-        for kind in CHANGE_KINDS {
-            count_changes(kind, 0);
         }
 
         let writer = self.take_writer().await;
@@ -348,10 +345,6 @@ impl Reloader {
         trigger: &'static str,
         writer: Option<RuleWriter>,
     ) {
-        for (kind, names) in changes.lists() {
-            count_changes(kind, names.len() as u64);
-        }
-
         let mut message = format!("Rules: {}.", changes.summary());
         let mut fields = changes.fields();
         fields.push(text("trigger", trigger));
@@ -400,16 +393,6 @@ fn publish_bundle_metrics(version: u64, has_failed: bool) {
         "Rule bundles that were rejected or rolled back.",
     )
     .increment(has_failed.into());
-}
-
-fn count_changes(kind: &'static str, rules: u64) {
-    let labels = [("kind", kind)];
-    counter_with(
-        "tiercel_agent_rule_changes_total",
-        "Changes to individual rules, by kind.",
-        &labels,
-    )
-    .increment(rules);
 }
 
 fn count_reload(result: &'static str, count: u64) {

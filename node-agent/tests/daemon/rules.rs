@@ -69,12 +69,6 @@ fn rule_change_alert_includes_diff_and_process() {
             );
             previous = program;
         }
-
-        // Each case removed one rule.
-        assert_eq!(
-            agent.metric("tiercel_agent_rule_changes_total{kind=\"removed\"}"),
-            4
-        );
     }
 }
 

@@ -46,7 +46,7 @@ pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
 pub use join::{has_valid_certificate, join};
 pub use members::known_members;
-pub use metrics::{ConnectionState, NodeReport, UplinkMetrics, UplinkStatus};
+pub use metrics::{ConnectionState, NodeReport, UplinkStatus};
 pub use outgoing::OutgoingAlert;
 pub use probe::{ProbeError, probe};
 pub use request_handler::RequestHandler;

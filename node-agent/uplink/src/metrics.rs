@@ -3,7 +3,6 @@
 use std::time::Instant;
 
 use bytes::Bytes;
-use metrics::{Counter, Gauge};
 use tiercel_agent_host::internal_alert::{self, number};
 use tiercel_agent_host::metrics::{counter, counter_with, gauge, gauge_with};
 use tiercel_alert::{Alert, InternalRule, Priority, Timestamp};
@@ -97,116 +96,68 @@ impl UplinkStatus {
             now,
         ))
     }
-}
 
-/// The metrics that export an [`UplinkStatus`].
-#[derive(Debug)]
-pub struct UplinkMetrics {
-    recovered: Counter,
-    spooled: Counter,
-    acked: Counter,
-    dropped: [Counter; SkipReason::EXPORTED.len()],
-    pending: Gauge,
-    write_errors: Counter,
-    disk_bytes: Gauge,
-    memory_bytes: Gauge,
-    sent: Counter,
-    retransmitted: Counter,
-    reconnects: Counter,
-    rejected_batches: Counter,
-    unknown_messages: Counter,
-    connected: Gauge,
-}
+    pub fn publish_metrics(&self) {
+        publish_spool_metrics(&self.spool);
 
-impl Default for UplinkMetrics {
-    fn default() -> Self {
-        let bytes = |location| {
-            gauge_with(
-                "tiercel_agent_spool_bytes",
-                "Spool size in bytes, by location.",
-                &[("location", location)],
-            )
-        };
-        Self {
-            recovered: counter(
-                "tiercel_agent_spool_alerts_recovered_total",
-                "Alerts from earlier runs recovered from the spool at startup.",
-            ),
-            spooled: counter(
-                "tiercel_agent_alerts_spooled_total",
-                "Alerts written to the spool.",
-            ),
-            acked: counter(
-                "tiercel_agent_alerts_acked_total",
-                "Alerts stored by a quorum of cluster members.",
-            ),
-            dropped: SkipReason::EXPORTED.map(|reason| {
-                let description = "Alerts dropped from the spool, by reason.";
-                counter_with(
-                    "tiercel_agent_spool_alerts_dropped_total",
-                    description,
-                    &[("reason", reason.name())],
-                )
-            }),
-            pending: gauge(
-                "tiercel_agent_spool_alerts_pending",
-                "Alerts in the spool that are waiting for an ack.",
-            ),
-            write_errors: counter(
-                "tiercel_agent_spool_write_errors_total",
-                "Failed spool writes.",
-            ),
-            disk_bytes: bytes("disk"),
-            memory_bytes: bytes("memory"),
-            sent: counter(
-                "tiercel_agent_uplink_alerts_sent_total",
-                "Alerts sent to an aggregator, including retransmissions.",
-            ),
-            retransmitted: counter(
-                "tiercel_agent_uplink_alerts_retransmitted_total",
-                "Alerts resent because they were not acked.",
-            ),
-            reconnects: counter(
-                "tiercel_agent_uplink_reconnects_total",
-                "Reconnections to the cluster.",
-            ),
-            rejected_batches: counter(
-                "tiercel_agent_uplink_batches_rejected_total",
-                "Batches that an aggregator rejected or deferred.",
-            ),
-            unknown_messages: counter(
-                "tiercel_agent_uplink_unknown_messages_total",
-                "Messages from aggregators that the agent skipped because it does not know their type.",
-            ),
-            connected: gauge(
-                "tiercel_agent_uplink_connected",
-                "Whether the agent is connected to an aggregator (1) or not (0).",
-            ),
-        }
+        counter(
+            "tiercel_agent_uplink_unknown_messages_total",
+            "Messages from aggregators that the agent skipped because it does not know their type.",
+        )
+        .absolute(self.unknown_messages);
+        let is_connected = matches!(self.connection, ConnectionState::Connected { .. });
+        gauge(
+            "tiercel_agent_uplink_connected",
+            "Whether the agent is connected to an aggregator (1) or not (0).",
+        )
+        .set(u8::from(is_connected));
     }
 }
 
-impl UplinkMetrics {
-    /// Publishes a status snapshot.
-    pub fn publish(&self, status: &UplinkStatus) {
-        let spool = &status.spool;
-        self.recovered.absolute(spool.recovered);
-        self.spooled.absolute(spool.spooled);
-        self.acked.absolute(spool.acked);
-        for (reason, counter) in SkipReason::EXPORTED.iter().zip(&self.dropped) {
-            counter.absolute(spool.skipped.get(reason).copied().unwrap_or_default());
-        }
-        self.pending.set(spool.pending as f64);
-        self.write_errors.absolute(spool.write_errors);
-        self.disk_bytes.set(spool.disk_bytes as f64);
-        self.memory_bytes.set(spool.memory_bytes as f64);
+fn publish_spool_metrics(spool: &SpoolCounts) {
+    counter(
+        "tiercel_agent_spool_alerts_recovered_total",
+        "Alerts from earlier runs recovered from the spool at startup.",
+    )
+    .absolute(spool.recovered);
+    counter(
+        "tiercel_agent_alerts_spooled_total",
+        "Alerts written to the spool.",
+    )
+    .absolute(spool.spooled);
+    counter(
+        "tiercel_agent_alerts_acked_total",
+        "Alerts stored by a quorum of cluster members.",
+    )
+    .absolute(spool.acked);
+    for reason in SkipReason::EXPORTED {
+        counter_with(
+            "tiercel_agent_spool_alerts_dropped_total",
+            "Alerts dropped from the spool, by reason.",
+            &[("reason", reason.name())],
+        )
+        .absolute(spool.skipped.get(&reason).copied().unwrap_or_default());
+    }
+    gauge(
+        "tiercel_agent_spool_alerts_pending",
+        "Alerts in the spool that are waiting for an ack.",
+    )
+    .set(spool.pending as f64);
 
-        self.sent.absolute(status.sent);
-        self.retransmitted.absolute(status.retransmitted);
-        self.reconnects.absolute(status.reconnects);
-        self.rejected_batches.absolute(status.rejected_batches);
-        self.unknown_messages.absolute(status.unknown_messages);
-        let is_connected = matches!(status.connection, ConnectionState::Connected { .. });
-        self.connected.set(if is_connected { 1.0 } else { 0.0 });
+    counter(
+        "tiercel_agent_spool_write_errors_total",
+        "Failed spool writes.",
+    )
+    .absolute(spool.write_errors);
+    for (location, bytes) in [
+        ("disk", spool.disk_bytes as f64),
+        ("memory", spool.memory_bytes as f64),
+    ] {
+        gauge_with(
+            "tiercel_agent_spool_bytes",
+            "Spool size in bytes, by location.",
+            &[("location", location)],
+        )
+        .set(bytes);
     }
 }
