@@ -22,9 +22,14 @@ struct Rule {
 
 const RULES: &[Rule] = &[
     Rule {
-        invariant: "detection, state and libs/alert do no I/O and never read the clock; time and \
-             randomness are passed in",
-        paths: &["detection/src", "libs/alert/src", "aggregator/state/src"],
+        invariant: "detection, state, investigation and libs/alert do no I/O and never read the \
+             clock; time and randomness are passed in",
+        paths: &[
+            "detection/src",
+            "libs/alert/src",
+            "aggregator/state/src",
+            "aggregator/investigation/src",
+        ],
         except: &[],
         forbidden_words: &[
             "SystemTime::now",
@@ -222,6 +227,7 @@ const RULES: &[Rule] = &[
             "aggregator/api/src",
             "aggregator/config/src",
             "aggregator/history/src",
+            "aggregator/investigation/src",
             "aggregator/notify/src",
             "aggregator/raft/src",
             "aggregator/state/src",
@@ -402,16 +408,20 @@ const ALLOWED_DEPENDENCIES: &[(&str, &str)] = &[
         "alert codec config detection disk health http-client linux panic proto rest state tls",
     ),
     (
+        "aggregator/investigation",
+        "alert codec config detection disk health linux panic proto rest state tls",
+    ),
+    (
         "aggregator/config",
         "alert certs cli codec config detection disk health history http-client http-server linux notify panic proto raft rest state tls",
     ),
     (
         "aggregator/api",
-        "aggregator-config alert certs cli codec config detection disk health history http-client http-server linux notify panic proto raft rest state tls",
+        "aggregator-config alert certs cli codec config detection disk health history http-client http-server investigation linux notify panic proto raft rest state tls",
     ),
     (
         "aggregator",
-        "aggregator-config alert api certs cli codec config detection disk health history http-client http-server linux notify panic proto raft rest state tls",
+        "aggregator-config alert api certs cli codec config detection disk health history http-client http-server investigation linux notify panic proto raft rest state tls",
     ),
     (
         "tests",

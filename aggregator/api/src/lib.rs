@@ -16,9 +16,9 @@
 //! - `v1` implements the native API, and `compat` emulates third-party APIs. Handler modules never
 //!   depend on each other.
 //! - `v1/incidents` builds reports from the history, which stores each alert with its incident ID.
-//!   `commands.rs` joins the alerts with journal activity, and `silenced.rs` adds silenced alerts
-//!   to the timeline. `responses.rs` forwards response actions if the user can see the target; the
-//!   node decides whether to allow them.
+//!   It loads what the user may see, and leaves the analysis to `tiercel-investigation`.
+//!   `responses.rs` forwards response actions if the user can see the target; the node decides
+//!   whether to allow them.
 //! - `v1/bundles` validates rule bundles before the cluster distributes them.
 //! - `resources` contains code shared between handlers, such as searches and incidents.
 //!   `resources/origin_silences` turns expected activity into an ordinary silence. It derives the

@@ -4,11 +4,12 @@ use std::sync::Arc;
 
 use tiercel_alert::{Origin, OriginKind};
 use tiercel_detection::search::SearchCondition;
+use tiercel_investigation::describe::{describe_container, format_time};
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 use tiercel_rest as rest;
 use tiercel_state::{Incident, IncidentStatus, SenderKind};
 
-use super::activity::{describe_container, format_time, scope_error};
+use super::activity::scope_error;
 use super::incidents;
 use crate::auth::Principal;
 use crate::{Api, ApiError};

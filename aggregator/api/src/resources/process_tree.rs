@@ -5,10 +5,10 @@ use std::collections::{HashMap, HashSet};
 
 use tiercel_alert::{Alert, ProcessSummary};
 use tiercel_history::HistoryAlert;
+use tiercel_investigation::describe::alert_container;
 use tiercel_rest as rest;
 use tiercel_state::{UnixMillis, rfc3339};
 
-use crate::resources::activity::alert_container;
 use crate::resources::to_rest;
 
 /// Merges the processes of the `primary` and `related` alerts into a tree, which may have multiple

@@ -8,13 +8,14 @@ use axum::extract::State;
 use tiercel_alert::Redactor;
 use tiercel_config::pluralize;
 use tiercel_detection::search::SearchCondition;
+use tiercel_investigation::describe::format_time;
 use tiercel_proto::journal_search::LoginMatch;
 use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{Change, Incident, UnixMillis, UserAction};
 
 use crate::auth::Principal;
-use crate::resources::activity::{failure_reason, format_time, selects_whole_hosts};
+use crate::resources::activity::{failure_reason, selects_whole_hosts};
 use crate::resources::audit::apply_user_action;
 use crate::resources::hits;
 use crate::server::extract::Json;

@@ -11,17 +11,16 @@ use std::sync::atomic::Ordering;
 use tiercel_alert::{Alert, Text};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Backend, Filter, HistoryError, Query};
+use tiercel_investigation::activity::{analyze, describe_reported_gaps, sort_and_deduplicate};
+use tiercel_investigation::{IncidentAlert, JournalRecord};
 use tiercel_proto::journal::{self, ENTRIES_FIELD};
-use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{JournalEntry, Relation};
+use tiercel_proto::v1::JournalEntry;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, SenderKind, UnixMillis, rfc3339};
 
-use super::commands::{self, IncidentAlert, JournalRecord};
-use super::{cleanup, indicators};
 use crate::auth::Principal;
 use crate::blocking::run_blocking;
-use crate::resources::activity::{describe_downtime, format_time, scope_error};
+use crate::resources::activity::{describe_downtime, scope_error};
 use crate::resources::{incidents, search};
 use crate::{Api, ApiError};
 
@@ -56,7 +55,7 @@ pub(super) async fn read(
     incident: &Incident,
     alerts: Vec<IncidentAlert>,
 ) -> Result<rest::Activity, ApiError> {
-    let (mut stored, mut gaps) = match scope_error(principal.scope()?.as_ref()) {
+    let (stored, gaps) = match scope_error(principal.scope()?.as_ref()) {
         Some(reason) => {
             let gap = format!("Commands that triggered no alert are hidden because {reason}.");
             (StoredActivity::default(), vec![gap])
@@ -65,43 +64,7 @@ pub(super) async fn read(
     };
 
     let origin = incident.origin.clone();
-    let build_activity = move || {
-        involve_alerted_processes(&mut stored.entries, &alerts);
-        let (commands, omitted) = commands::build(&stored.entries, &alerts);
-        if omitted > 0 {
-            gaps.push(format!(
-                "{omitted} commands without alerts were omitted from the middle of the list."
-            ));
-        }
-        let (cleanup, cleanup_omitted) = cleanup::find(&stored.entries, &alerts);
-        rest::Activity {
-            indicators: indicators::find(&origin, &stored.entries, &alerts),
-            cleanup,
-            cleanup_omitted,
-            containers: commands::containers(&commands),
-            commands,
-            gaps,
-        }
-    };
-    run_blocking(build_activity).await
-}
-
-/// Counts what a process did after it alerted as part of the attack, even if it is the server.
-fn involve_alerted_processes(entries: &mut [JournalRecord], alerts: &[IncidentAlert]) {
-    for JournalRecord { hostname, entry } in entries {
-        let is_earlier_alert = |IncidentAlert { alert, .. }: &IncidentAlert| {
-            alert.processes.first().map(|process| process.pid) == Some(entry.pid)
-                && alert.hostname == *hostname
-                && alert.time.0 / 1_000 <= entry.time_unix_micros
-        };
-        let is_folded = matches!(
-            entry.relation(),
-            Relation::Server | Relation::SessionStartup | Relation::Runtime | Relation::Probe
-        );
-        if is_folded && alerts.iter().any(is_earlier_alert) {
-            entry.set_relation(Relation::Descendant);
-        }
-    }
+    run_blocking(move || analyze(&origin, stored.entries, &alerts, gaps)).await
 }
 
 /// Returns an incident's stored entries and an explanation of each possible gap.
@@ -207,18 +170,7 @@ impl StoredActivity {
             stored.read_partition(history, query, partitions.len())?;
         }
 
-        // An entry is sent again when its process joins the lineage. Keep the closest relation.
-        stored
-            .entries
-            .sort_by_key(|record| match record.entry.relation() {
-                Relation::Descendant => 0,
-                Relation::Handoff => 1,
-                Relation::SessionStartup => 2,
-                Relation::Server => 3,
-                Relation::Unrelated | Relation::Runtime | Relation::Probe => 4,
-            });
-        stored.entries.sort_by(|a, b| sort_key(a).cmp(&sort_key(b)));
-        stored.entries.dedup_by(|a, b| sort_key(a) == sort_key(b));
+        sort_and_deduplicate(&mut stored.entries);
         Ok(stored)
     }
 
@@ -289,18 +241,6 @@ pub(super) fn parse_message(json: &str) -> (Text, Vec<JournalEntry>) {
     (message.hostname, entries)
 }
 
-/// Returns a key that sorts entries by time and is equal only for duplicates.
-fn sort_key(record: &JournalRecord) -> (u64, &str, u32, i32, &str) {
-    let JournalEntry {
-        time_unix_micros,
-        pid,
-        kind,
-        target,
-        ..
-    } = &record.entry;
-    (*time_unix_micros, &record.hostname, *pid, *kind, target)
-}
-
 /// Explains why some of the incident's activity may be missing, with one description per possible
 /// gap.
 fn describe_gaps(
@@ -367,44 +307,4 @@ fn describe_no_activity(host: &str, incident: &Incident) -> String {
         "Only commands that triggered an alert are available for {host}. Either its journal is \
          disabled, or its activity hasn't arrived or is no longer stored."
     )
-}
-
-/// Describes the gaps that agents reported, with one description per host and cause.
-pub(super) fn describe_reported_gaps(entries: &[JournalRecord]) -> Vec<String> {
-    /// The agent controls the reason strings, so cap the number of descriptions.
-    const GAPS_PER_HOST_MAX: usize = 6;
-
-    // Strip the digits so that reasons that differ only in their numbers count as the same cause.
-    let mut by_cause: BTreeMap<(&Text, String), Vec<&JournalEntry>> = BTreeMap::new();
-    for JournalRecord { hostname, entry } in entries
-        .iter()
-        .filter(|record| record.entry.kind() == Kind::Gap)
-    {
-        let cause = entry.gap_reason().replace(|c: char| c.is_ascii_digit(), "");
-        by_cause.entry((hostname, cause)).or_default().push(entry);
-    }
-
-    let mut counts: BTreeMap<&Text, usize> = BTreeMap::new();
-    let mut descriptions = Vec::new();
-    for ((host, _), gaps) in by_cause {
-        let count = counts.entry(host).or_default();
-        *count += 1;
-        if *count > GAPS_PER_HOST_MAX {
-            continue;
-        }
-
-        let time = format_time(gaps[0].time_unix_micros);
-        let suffix = match gaps.len() {
-            1 => String::new(),
-            times => format!(
-                " This happened {times} times, most recently at {}.",
-                format_time(gaps[times - 1].time_unix_micros)
-            ),
-        };
-        let reason = gaps[0].gap_reason();
-        descriptions.push(format!(
-            "Activity on {host} may be missing before {time}: {reason}.{suffix}"
-        ));
-    }
-    descriptions
 }

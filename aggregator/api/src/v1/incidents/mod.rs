@@ -3,11 +3,7 @@
 mod activity;
 mod advice;
 mod artifacts;
-mod cleanup;
-mod commands;
 mod decisions;
-mod entry_point;
-mod indicators;
 mod leads;
 mod log;
 mod markdown;
@@ -25,6 +21,7 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::IncidentGroupKey;
+use tiercel_investigation::artifacts::Kind as ArtifactKind;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
@@ -186,7 +183,7 @@ pub(crate) async fn show(
 pub(crate) struct ArtifactsQuery {
     /// Only artifacts of this kind. `program` is the fastest to look up.
     #[schemars(extend("enum" = ["program", "file", "address"]))]
-    kind: Option<artifacts::Kind>,
+    kind: Option<ArtifactKind>,
 }
 
 /// Lists an incident's programs, files and addresses, including whether each is new and where else

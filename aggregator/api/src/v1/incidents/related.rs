@@ -1,16 +1,14 @@
-//! Finds incidents that may be part of the same attack. Lateral movement creates a new origin on
-//! each host, and therefore a separate incident.
+//! Finds the incidents that are linked to an incident and visible to the user.
 
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::net::IpAddr;
+use std::collections::HashMap;
 use std::sync::Arc;
 
-use tiercel_alert::{Origin, OriginKind, Text};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Backend, HistoryError, Query};
+use tiercel_investigation::links::{Link, NodesByAddress, strongest_link};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{Incident, Sender, SenderKind, State};
+use tiercel_state::Incident;
 
 use crate::auth::Principal;
 use crate::resources::activity::scope_error;
@@ -18,15 +16,6 @@ use crate::resources::fair_share::truncate;
 use crate::resources::incidents::{self, Urgency};
 use crate::resources::search;
 use crate::{Api, ApiError};
-
-const HOUR_MS: u64 = 3_600_000;
-
-/// Maximum time between incidents that are linked by a login from one node to the other, as exec
-/// sessions, or by belonging to the same incident group.
-const LINK_WINDOW_MS: u64 = HOUR_MS;
-/// Maximum time between related logins from the same address. Without this limit, everything an
-/// administrator does would be related.
-const SAME_ADDRESS_WINDOW_MS: u64 = 24 * HOUR_MS;
 
 /// An indicator that appears in more than this many other incidents is too common to link them.
 const INDICATOR_MATCHES_MAX: usize = 10;
@@ -42,31 +31,6 @@ pub(super) struct RelatedIncidents {
     pub(super) incidents: Vec<rest::RelatedIncident>,
     pub(super) total: usize,
 }
-
-/// How another incident is linked to this one.
-#[derive(Debug, Clone, PartialEq, Eq)]
-enum Link {
-    /// This incident is a login from the other incident's node.
-    LoginSource {
-        node: Text,
-        address: IpAddr,
-    },
-    /// The other incident is a login from this incident's node.
-    LoginTarget {
-        node: Text,
-        address: IpAddr,
-    },
-    SameAddress(IpAddr),
-    SessionBySameUser,
-    SessionInSamePod,
-    SameIndicator(rest::Indicator),
-    /// This incident matched a watch for one of the other incident's indicators.
-    Watched(String),
-    SameGroup,
-}
-
-/// Nodes indexed by the IP addresses that their agents report.
-struct NodesByAddress<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
 
 /// Returns the related incidents that are visible to the user. `watched` maps earlier incidents to
 /// the watched value that this incident matched.
@@ -106,10 +70,14 @@ pub(super) async fn find(
     let shown = truncate(visible.iter().collect(), RELATED_MAX, |other| {
         &other.contributors
     });
-    let results = shown
-        .kept
-        .into_iter()
-        .map(|other| links[&other.id].describe(other));
+    let results = shown.kept.into_iter().map(|other| {
+        let (relation, reason) = links[&other.id].describe(other);
+        rest::RelatedIncident {
+            incident: incidents::describe(other),
+            relation,
+            reason,
+        }
+    });
     Ok(RelatedIncidents {
         incidents: results.collect(),
         total: visible.len(),
@@ -185,176 +153,4 @@ async fn find_by_indicators(
         return Ok(shared);
     }
     search::run_with_backend(api, api.history.activity(), query, find_shared).await
-}
-
-/// Returns the strongest link between two incidents, if any.
-fn strongest_link(this: &Incident, other: &Incident, nodes: &NodesByAddress<'_>) -> Option<Link> {
-    // Incidents that overlap in time have no gap.
-    let gap_ms = u64::max(
-        this.first_at.0.saturating_sub(other.last_at.0),
-        other.first_at.0.saturating_sub(this.last_at.0),
-    );
-    if gap_ms > SAME_ADDRESS_WINDOW_MS {
-        return None;
-    }
-
-    let is_within_window = gap_ms <= LINK_WINDOW_MS;
-    if is_within_window && let Some((node, address)) = nodes.login_source(this, other) {
-        return Some(Link::LoginSource { node, address });
-    }
-    if is_within_window && let Some((node, address)) = nodes.login_source(other, this) {
-        return Some(Link::LoginTarget { node, address });
-    }
-    if is_within_window && let Some(link) = session_link(&this.origin, &other.origin) {
-        return Some(link);
-    }
-
-    let shared = login_addresses(this)
-        .find(|candidate| login_addresses(other).any(|address| address == *candidate));
-    let same_group = (is_within_window && this.incident_group == other.incident_group)
-        .then_some(Link::SameGroup);
-    shared.map(Link::SameAddress).or(same_group)
-}
-
-/// Links exec sessions and requests, because an attack can use a new session for each command.
-fn session_link(this: &Origin, other: &Origin) -> Option<Link> {
-    let is_exec = |origin: &Origin| {
-        origin.kind == OriginKind::ExecSession
-            || (origin.kind == OriginKind::KubernetesUser && !origin.name.is_empty())
-    };
-    if !is_exec(this) || !is_exec(other) || this.cluster != other.cluster {
-        None
-    } else if this.user.is_empty() || other.user.is_empty() {
-        (this.name == other.name).then_some(Link::SessionInSamePod)
-    } else {
-        (this.user == other.user).then_some(Link::SessionBySameUser)
-    }
-}
-
-/// Returns the source addresses of an incident's login. Loopback addresses are skipped because they
-/// refer to a different machine on every host.
-fn login_addresses(incident: &Incident) -> impl Iterator<Item = IpAddr> {
-    incident.origin.addresses().filter_map(parse_address)
-}
-
-fn parse_address(text: &str) -> Option<IpAddr> {
-    let address = text.parse::<IpAddr>().ok()?.to_canonical();
-    (!address.is_loopback()).then_some(address)
-}
-
-/// Returns the agents that reported an incident. Agent names come from certificates, whereas an
-/// alert can claim any hostname.
-fn agents(incident: &Incident) -> impl Iterator<Item = &Text> {
-    let is_agent = |sender: &&Sender| sender.kind == SenderKind::Agent;
-    let senders = incident.rules.iter().map(|rule| &rule.sender);
-    senders.filter(is_agent).map(|sender| &sender.name)
-}
-
-impl<'a> NodesByAddress<'a> {
-    fn from_state(state: &'a State) -> Self {
-        let mut by_address: BTreeMap<IpAddr, BTreeSet<&Text>> = BTreeMap::new();
-        for (name, agent) in state.agents().iter() {
-            for address in agent
-                .report
-                .addresses
-                .iter()
-                .filter_map(|text| parse_address(text))
-            {
-                by_address.entry(address).or_default().insert(name);
-            }
-        }
-        Self(by_address)
-    }
-
-    /// If the `login` incident came from a node that reported the `source` incident, returns that
-    /// node and its address.
-    fn login_source(&self, login: &Incident, source: &Incident) -> Option<(Text, IpAddr)> {
-        login_addresses(login).find_map(|address| {
-            let nodes = self.0.get(&address)?;
-
-            // Many nodes share the same container bridge address. If the login's own node has the
-            // address, the login was local.
-            if agents(login).any(|agent| nodes.contains(agent)) {
-                return None;
-            }
-            let node = agents(source).find(|agent| nodes.contains(agent))?;
-            Some((node.clone(), address))
-        })
-    }
-}
-
-impl Link {
-    fn describe(&self, other: &Incident) -> rest::RelatedIncident {
-        let (relation, reason) = match self {
-            Self::LoginSource { node, address } => (
-                rest::Relation::LoginSource,
-                format!("this login came from {node} ({address})"),
-            ),
-            Self::LoginTarget { node, address } => (
-                rest::Relation::LoginTarget,
-                format!("login from {node} ({address})"),
-            ),
-            Self::SameAddress(address) => (
-                rest::Relation::SameAddress,
-                format!("another login from {address}"),
-            ),
-            Self::SessionBySameUser => (
-                rest::Relation::ExecSession,
-                format!("also an exec by {}", other.origin.user),
-            ),
-            Self::SessionInSamePod => (
-                rest::Relation::ExecSession,
-                "another session in this pod, possibly by someone else".to_owned(),
-            ),
-            Self::SameIndicator(indicator) => (
-                rest::Relation::SameIndicator,
-                if indicator.kind == rest::IndicatorKind::Hash {
-                    format!("ran a file with the same hash as {}", indicator.source)
-                } else {
-                    format!("also used {}", indicator.value)
-                },
-            ),
-            Self::Watched(value) => (
-                rest::Relation::SameIndicator,
-                format!("the earlier attack, since which {value} has been watched"),
-            ),
-            Self::SameGroup => (
-                rest::Relation::SameGroup,
-                "started with the same rule and program".to_owned(),
-            ),
-        };
-
-        rest::RelatedIncident {
-            incident: incidents::describe(other),
-            relation,
-            reason,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn sessions_of_different_users_or_clusters_are_not_linked() {
-        let session = |[cluster, pod, user]: [&str; 3]| Origin {
-            kind: OriginKind::ExecSession,
-            cluster: cluster.into(),
-            name: pod.into(),
-            user: user.into(),
-            ..Origin::overflow("agent", "node-1")
-        };
-
-        for (other, expected) in [
-            (["prod", "b", "kim"], Some(Link::SessionBySameUser)),
-            (["prod", "a", ""], Some(Link::SessionInSamePod)),
-            (["prod", "a", "eve"], None),
-            (["prod", "b", ""], None),
-            (["test", "a", "kim"], None),
-        ] {
-            let link = session_link(&session(["prod", "a", "kim"]), &session(other));
-            assert_eq!(link, expected, "{other:?}");
-        }
-    }
 }

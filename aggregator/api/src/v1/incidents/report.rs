@@ -7,12 +7,12 @@ use tiercel_alert::{Alert, Fingerprint, OriginKind, Priority};
 use tiercel_history::{
     Backend, FindingCounts, HistoryAlert, HistoryError, IncidentCounts, Page, Query,
 };
+use tiercel_investigation::{IncidentAlert, entry_point};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
-use super::commands::IncidentAlert;
-use super::{activity, advice, entry_point, log, related, running, silenced};
+use super::{activity, advice, log, related, running, silenced};
 use crate::auth::Principal;
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};

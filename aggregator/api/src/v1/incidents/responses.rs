@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
+use tiercel_investigation::lineage;
 use tiercel_proto::response::{Action, Outcome, Target};
 use tiercel_proto::v1::{self, agent_request, agent_response};
 use tiercel_rest as rest;
@@ -223,7 +224,7 @@ impl Host {
         Ok(Self {
             name: name.to_owned(),
             incident_id: report.incident.id.to_string(),
-            roots: running::roots(&host_alerts),
+            roots: lineage::roots(&host_alerts),
             running,
             has_scope: !principal.access.scope.is_empty(),
         })

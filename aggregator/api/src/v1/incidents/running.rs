@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures::future::join_all;
+use tiercel_investigation::IncidentAlert;
+use tiercel_investigation::describe::{describe_container, describe_relation, format_time};
+use tiercel_investigation::lineage::{assess, roots};
 use tiercel_proto::response::{Action, Target};
-use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response, open_end};
-use tiercel_rest::{self as rest, LineageStatus, OpenEndKind};
+use tiercel_proto::v1::{self, agent_request, agent_response, open_end};
+use tiercel_rest::{self as rest, OpenEndKind};
 use tiercel_state::{SenderKind, rfc3339};
 
-use super::commands::IncidentAlert;
 use crate::auth::Principal;
-use crate::resources::activity::{
-    describe_container, describe_relation, failure_reason, format_time, scope_error,
-};
+use crate::resources::activity::{failure_reason, scope_error};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. Users wait for this check before resolving an incident.
@@ -94,71 +94,6 @@ pub(super) async fn find(
         summary: summary.to_owned(),
         ..running
     })
-}
-
-fn assess(running: &rest::RunningProcesses) -> (LineageStatus, &'static str) {
-    let rest::RunningProcesses {
-        processes,
-        open_ends,
-        missing,
-        ..
-    } = running;
-    let is_complete = running.alerts_complete
-        && missing.is_empty()
-        && open_ends.is_empty()
-        && running.total == processes.len() as u64;
-
-    if processes.iter().any(|process| process.alerted) {
-        (LineageStatus::Running, "It is still running.")
-    } else if !processes
-        .iter()
-        .all(rest::RunningProcess::is_only_entry_point)
-    {
-        (
-            LineageStatus::Running,
-            "Some of the processes involved are still running.",
-        )
-    } else if open_ends
-        .iter()
-        .any(|end| end.kind == OpenEndKind::PendingJob)
-    {
-        (LineageStatus::Pending, "It can start again.")
-    } else if !is_complete {
-        (LineageStatus::Inconclusive, "It may still be running.")
-    } else if running.hosts_checked == 0 {
-        (LineageStatus::NotApplicable, "")
-    } else {
-        (
-            LineageStatus::Stopped,
-            "The processes involved have exited.",
-        )
-    }
-}
-
-/// Returns the roots of the lineage behind one agent's alerts, which must all have a process.
-pub(super) fn roots(alerts: &[&IncidentAlert]) -> v1::LineageRoots {
-    let times = alerts.iter().map(|item| item.alert.time.0 / 1_000);
-    let mut roots = v1::LineageRoots {
-        since_unix_micros: times.min().unwrap_or_default(),
-        ..v1::LineageRoots::default()
-    };
-
-    for IncidentAlert { alert, .. } in alerts {
-        // A workload's pods share an incident, but each pod has its own origin fields.
-        let origin = OriginFields::from_alert(alert);
-        if !roots.origins.contains(&origin) {
-            roots.origins.push(origin);
-        }
-
-        let process = v1::AlertedProcess {
-            pid: alert.processes[0].pid,
-            started_unix_millis: alert.processes[0].started_at.0 / 1_000_000,
-        };
-        if !roots.alerted.contains(&process) {
-            roots.alerted.push(process);
-        }
-    }
-    roots
 }
 
 /// Queries one agent for the running processes in the lineage behind these alerts.
@@ -269,46 +204,5 @@ fn describe_target(target: v1::NamedTarget) -> rest::NamedTarget {
         kind: enum_name::<Target>(target.kind).into(),
         process: (target.pid != 0).then(|| target.pid.to_string()),
         description: target.description,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use serde_json::{from_value, json};
-
-    use super::*;
-
-    #[test]
-    fn only_a_complete_check_gives_the_all_clear() {
-        for (field, value, expected) in [
-            ("open_ends", json!([]), "stopped"),
-            ("open_ends", json!([{"kind": "pending_job"}]), "pending"),
-            (
-                "open_ends",
-                json!([{"kind": "missing_data"}]),
-                "inconclusive",
-            ),
-            (
-                "missing",
-                json!([{"hostname": "b", "reason": ""}]),
-                "inconclusive",
-            ),
-            ("alerts_complete", json!(false), "inconclusive"),
-            ("total", json!(2), "inconclusive"),
-            ("processes", json!([{"relation": "handoff"}]), "running"),
-            (
-                "processes",
-                json!([{"relation": "server", "alerted": true}]),
-                "running",
-            ),
-        ] {
-            let mut running = json!({
-                "hosts_checked": 1, "alerts_complete": true,
-                "processes": [{"relation": "server"}], "total": 1,
-            });
-            running[field] = value;
-            let (status, _) = assess(&from_value(running.clone()).unwrap());
-            assert_eq!(status.as_str(), expected, "{running}");
-        }
     }
 }

@@ -15,7 +15,7 @@ const ANCESTOR_FIELDS: [&str; 4] = [
 
 /// Describes the entry point based on the incident's first alert, in parts such as `apache2`,
 /// `CGI program lookup` and `as www-data`. For a login or job, the first part is the origin.
-pub(super) fn describe(origin: &Origin, alert: &Alert) -> Vec<String> {
+pub fn describe(origin: &Origin, alert: &Alert) -> Vec<String> {
     if &*alert.source == "k8s_audit" {
         let user = alert.kubernetes_user();
         return Vec::from_iter(user.map(|user| format!("Kubernetes API request by {user}")));
@@ -53,7 +53,7 @@ pub(super) fn describe(origin: &Origin, alert: &Alert) -> Vec<String> {
 }
 
 /// Returns the remote client for which a server ran the alert's command.
-pub(super) fn client(alert: &Alert) -> Option<IpAddr> {
+pub fn client(alert: &Alert) -> Option<IpAddr> {
     alert.text("proc.server.client")?.parse().ok()
 }
 

@@ -7,15 +7,13 @@
 
 use std::collections::{HashMap, HashSet};
 
-use tiercel_alert::{Alert, ProcessSummary, Text};
+use tiercel_alert::{Alert, ProcessSummary};
 use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest as rest;
-use tiercel_state::{Sender, SenderKind};
 
-use crate::resources::activity::{
-    alert_container, describe_container, describe_relation, format_time,
-};
+use crate::describe::{alert_container, describe_container, describe_relation, format_time};
+use crate::evidence::{IncidentAlert, JournalRecord};
 
 /// When this limit is exceeded, only the earliest and latest commands without alerts are kept.
 /// Background commands are counted separately, so that they can't displace the lineage's.
@@ -31,31 +29,6 @@ const ROWS_PER_COMMAND_MAX: usize = 3;
 
 /// Programs that PAM and systemd run before every `sudo`, job or unit.
 const STARTUP_HELPERS: [&str; 2] = ["/usr/sbin/unix_chkpwd", "/usr/lib/systemd/systemd-executor"];
-
-/// A journal entry and the host that recorded it.
-#[derive(Debug, Clone)]
-pub(super) struct JournalRecord {
-    pub(super) hostname: Text,
-    pub(super) entry: JournalEntry,
-}
-
-/// An alert that belongs to the incident.
-#[derive(Debug, Clone)]
-pub(super) struct IncidentAlert {
-    /// The alert with its processes.
-    pub(super) alert: Alert,
-    pub(super) sender: Sender,
-    /// The position of the alert's finding in the timeline.
-    pub(super) finding_index: usize,
-    pub(super) is_first_in_finding: bool,
-}
-
-impl IncidentAlert {
-    /// Returns whether the alert is about a process that appears in an agent's journal.
-    pub(super) fn has_journaled_process(&self) -> bool {
-        self.sender.kind == SenderKind::Agent && !self.alert.processes.is_empty()
-    }
-}
 
 /// A command under construction.
 #[derive(Debug)]
@@ -80,10 +53,7 @@ struct Rows<'a> {
 
 /// Returns the commands in start order, and how many were omitted. `entries` must be sorted by
 /// time.
-pub(super) fn build(
-    entries: &[JournalRecord],
-    alerts: &[IncidentAlert],
-) -> (Vec<rest::Command>, usize) {
+pub fn build(entries: &[JournalRecord], alerts: &[IncidentAlert]) -> (Vec<rest::Command>, usize) {
     let mut alerts = Vec::from_iter(alerts);
     alerts.sort_by_key(|item| item.alert.time);
     let mut alerts = alerts.into_iter().peekable();
@@ -121,7 +91,7 @@ pub(super) fn build(
 }
 
 /// Returns the containers of the commands that aren't in the background, in order of appearance.
-pub(super) fn containers(commands: &[rest::Command]) -> Vec<rest::Container> {
+pub(crate) fn containers(commands: &[rest::Command]) -> Vec<rest::Container> {
     let shown = commands.iter().filter(|command| !command.is_background());
     let mut containers = Vec::from_iter(shown.filter_map(|command| command.container.clone()));
     let mut seen = HashSet::new();
@@ -422,6 +392,7 @@ mod tests {
     use expect_test::{Expect, expect};
     use tiercel_alert::Timestamp;
     use tiercel_proto::v1::{OriginFields, Relation};
+    use tiercel_state::Sender;
 
     use super::*;
 

@@ -9,8 +9,8 @@ use tiercel_proto::v1::Relation;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, CleanupKind};
 
-use super::commands::{IncidentAlert, JournalRecord};
-use crate::resources::activity::{alert_container, describe_container};
+use crate::describe::{alert_container, describe_container};
+use crate::evidence::{IncidentAlert, JournalRecord};
 
 const FILES_PER_KIND_MAX: usize = 50;
 
@@ -45,7 +45,7 @@ const COPIERS: [&str; 10] = [
 
 /// Returns the files to clean up, sorted by kind, and how many were omitted. Within a kind, equally
 /// important files from the journal come first, in order of first use.
-pub(super) fn find(
+pub(crate) fn find(
     entries: &[JournalRecord],
     alerts: &[IncidentAlert],
 ) -> (Vec<rest::CleanupItem>, usize) {

@@ -13,8 +13,8 @@ use tiercel_proto::v1::JournalEntry;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_rest::{self as rest, IndicatorKind};
 
-use super::commands::{IncidentAlert, JournalRecord};
-use super::entry_point;
+use crate::entry_point;
+use crate::evidence::{IncidentAlert, JournalRecord};
 
 /// Maximum number of indicators of each kind. Routine and non-routine indicators are counted
 /// separately.
@@ -35,7 +35,7 @@ struct Collector<'a> {
 
 /// Returns the indicators sorted by kind, with the routine ones last. Alerts are processed before
 /// journal entries so that indicators from alerts aren't crowded out.
-pub(super) fn find(
+pub(crate) fn find(
     origin: &Origin,
     entries: &[JournalRecord],
     alerts: &[IncidentAlert],
