@@ -11,7 +11,7 @@ use regex::Regex;
 use crate::sources::{code_lines, is_test, read, root, source_files, workspace_members};
 
 #[test]
-fn directories_have_no_import_cycles() {
+fn modules_have_no_import_cycles() {
     let sources = workspace_members().into_iter().map(|member| {
         let directory = if member == "tests" { "support" } else { "src" };
         root().join(member).join(directory)
@@ -150,8 +150,7 @@ struct Import {
 /// Maps each pair of sibling modules (importer, imported) to the file and line of the first import.
 type Graph<'a> = BTreeMap<(&'a str, &'a str), &'a str>;
 
-/// For each module whose children have an import cycle, returns the shortest such cycle. A cycle
-/// that involves only files in one directory is allowed, except at the crate root.
+/// For each module whose children have an import cycle, returns the shortest such cycle.
 fn find_cycles(source_dir: &Path) -> Vec<Vec<String>> {
     let imports = find_imports(source_dir);
     let mut graphs = BTreeMap::<&[String], Graph<'_>>::new();
@@ -165,15 +164,13 @@ fn find_cycles(source_dir: &Path) -> Vec<Vec<String>> {
             .entry((&from[depth], &to[depth]))
             .or_insert(location);
     }
-    let shortest = |(parent, graph): (&[String], Graph<'_>)| {
-        let is_checked =
-            |name: &str| parent.is_empty() || source_dir.join(parent.join("/")).join(name).is_dir();
-        let starts = graph.keys().filter(|(start, _)| is_checked(start));
-        starts
+    let shortest = |graph: Graph<'_>| {
+        graph
+            .keys()
             .filter_map(|(start, next)| shortest_cycle(&graph, start, next))
             .min_by_key(Vec::len)
     };
-    graphs.into_iter().filter_map(shortest).collect()
+    graphs.into_values().filter_map(shortest).collect()
 }
 
 /// Returns the shortest cycle that starts with `start` importing `next`, as one line per import.

@@ -26,10 +26,6 @@ use tokio_util::sync::CancellationToken;
 use super::parse::Parser;
 use super::submit::AlertSubmitter;
 
-/// The maximum number of activity messages that a member proposes concurrently. This bounds how
-/// many can be queued ahead of an alert.
-pub(super) const IN_FLIGHT_MAX: usize = 8;
-
 /// How long a message waits for its turn before it's deferred.
 const WAIT_MAX: Duration = Duration::from_secs(10);
 

@@ -13,6 +13,7 @@ use tiercel_state::{Batch, HeartbeatReport};
 use tokio::sync::{Semaphore, oneshot, watch};
 
 use super::actor::{BatcherActor, Drain, Submit};
+use super::bundles;
 use super::earlier_run::AgentLocks;
 use super::heartbeats::HeartbeatBuffer;
 use super::metrics::IngestMetrics;
@@ -20,9 +21,12 @@ use super::parse::Parser;
 use super::proposer::{Proposer, ReplyHandle};
 use super::rules::RuleRequests;
 use super::windows::{Reservation, Windows};
-use super::{activity, bundles};
 use crate::memory::Budget;
 use crate::requests::AgentRequests;
+
+/// The maximum number of activity messages that a member proposes concurrently. This bounds how
+/// many can be queued ahead of an alert.
+const ACTIVITY_IN_FLIGHT_MAX: usize = 8;
 
 /// Submits alerts to the cluster. Clones share the same batcher.
 #[derive(Debug, Clone)]
@@ -83,7 +87,7 @@ pub fn start_in(
         rule_requests: RuleRequests::default(),
         bundle_permits: Arc::new(Semaphore::new(bundles::CONCURRENT_CHANGES_MAX)),
         activity_locks: Arc::default(),
-        activity_permits: Arc::new(Semaphore::new(activity::IN_FLIGHT_MAX)),
+        activity_permits: Arc::new(Semaphore::new(ACTIVITY_IN_FLIGHT_MAX)),
         verification_locks: Arc::default(),
     }
 }

@@ -5,38 +5,10 @@
 
 use std::sync::Arc;
 
-use tiercel_alert::{Text, Timestamp};
+use tiercel_alert::Text;
 
 use super::cgroup::is_managed_by_user;
-use super::{Container, Process, ProcessKey, file_name};
-
-/// How a process came to be in its container.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum ContainerEntry {
-    /// The process is the runtime, and hasn't executed the container's command yet.
-    Runtime,
-    /// The process is this command or one of its descendants.
-    Command(Arc<RuntimeCommand>),
-}
-
-/// A command that the runtime started in a container.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct RuntimeCommand {
-    pub process: ProcessKey,
-    pub started_at: Timestamp,
-    /// The process's exec count while it runs this command.
-    pub exec_count: u32,
-    /// Whether this is the container's first command.
-    pub is_init: bool,
-    pub has_tty: bool,
-    /// Includes `argv[0]`. `None` unless the exec was captured in full.
-    pub arguments: Option<Box<[Text]>>,
-    /// Whether `argv[0]` is a `#!` script in one of the default `PATH` directories.
-    pub is_script_in_path: bool,
-    /// A hash of the arguments. Set only if the command was seen to start the way that a probe
-    /// does, without a terminal or any input.
-    pub unattended_hash: Option<Text>,
-}
+use super::{Container, ContainerEntry, Process, RuntimeCommand, file_name};
 
 impl RuntimeCommand {
     fn matches(&self, declared: &[Text]) -> bool {
@@ -54,14 +26,6 @@ impl RuntimeCommand {
         let mut probes = container.spec.iter().flat_map(|spec| &spec.probes);
         self.unattended_hash.is_some() && probes.any(|probe| self.matches(probe))
     }
-}
-
-/// The parts of a pod spec that explain why the runtime starts commands in one container.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct ContainerSpec {
-    /// The commands of the exec probes and lifecycle hooks.
-    pub probes: Vec<Vec<Text>>,
-    pub is_ephemeral: bool,
 }
 
 /// A command that was run in a pod from outside, as by `kubectl exec` or `kubectl debug`.

@@ -12,8 +12,8 @@ mod dns;
 mod exec_session;
 mod fd;
 pub mod flags;
+mod identity;
 mod kind;
-mod kind_set;
 mod missing_parameters;
 mod origin;
 mod parameter;
@@ -36,15 +36,15 @@ pub use context::{
     Resources,
 };
 pub use dns::{DnsMessage, DnsPacket};
-pub use exec_session::{ContainerEntry, ContainerSpec, ExecSession, RuntimeCommand};
+pub use exec_session::ExecSession;
 pub use fd::{Endpoint, FdKind, FileDescriptor, L4Protocol, Role, Socket};
-pub use kind::{EventKind, kinds};
-pub use kind_set::KindSet;
+pub use identity::{NANOSECONDS_PER_TICK, ProcessKey, User};
+pub use kind::{EventKind, KindSet, kinds};
 pub use origin::{Launcher, Origin, Server, ServerRole, SshConnection, SshSocket};
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
-    Capabilities, Container, Descriptors, INIT_PID, KubernetesObject, LINEAGE_DEPTH_MAX, Mount,
-    NANOSECONDS_PER_TICK, Process, ProcessKey, User,
+    Capabilities, Container, ContainerEntry, ContainerSpec, Descriptors, INIT_PID,
+    KubernetesObject, LINEAGE_DEPTH_MAX, Mount, Process, RuntimeCommand,
 };
 pub use schema::{ParameterType, Schema};
 pub use script::{CodeSource, evaluated_commands, file_name};

@@ -5,12 +5,9 @@ use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
 
-use super::exec_session::{ContainerEntry, ContainerSpec};
 use super::fd::FdKind;
+use super::identity::{ProcessKey, User};
 use super::origin::{Launcher, Origin, Server};
-
-/// Length of a clock tick in `/proc`.
-pub const NANOSECONDS_PER_TICK: u64 = 10_000_000;
 
 /// Caps the number of ancestors so that a long process chain can't exhaust memory.
 pub const LINEAGE_DEPTH_MAX: usize = 128;
@@ -20,52 +17,6 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// The PID of init.
 pub const INIT_PID: u32 = 1;
-
-/// Uniquely identifies a process within one boot. The start time guards against PID reuse.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord, Default)]
-pub struct ProcessKey {
-    /// PID on the host.
-    pub pid: u32,
-    /// The thread group leader's start time, in nanoseconds since boot; 0 if unknown.
-    pub started_boot_ns: u64,
-}
-
-/// Formats the key as `PID:START_TIME`, such as `4711:123456`. The time is in clock ticks, as in
-/// `/proc`, so the string is stable across agent restarts.
-impl std::fmt::Display for ProcessKey {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(
-            f,
-            "{}:{}",
-            self.pid,
-            self.started_boot_ns / NANOSECONDS_PER_TICK
-        )
-    }
-}
-
-/// A user or group, resolved against the account database that is visible to the process.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct User {
-    /// Numeric ID; `u32::MAX` if unknown or unset.
-    pub id: u32,
-    /// Account name. If the ID has no account, this is `root` for ID 0 and `<NA>` otherwise.
-    pub name: Text,
-    /// Home directory; empty if unknown.
-    pub home: Text,
-    /// Login shell; empty if unknown.
-    pub shell: Text,
-}
-
-impl Default for User {
-    fn default() -> Self {
-        Self {
-            id: u32::MAX,
-            name: "<NA>".into(),
-            home: "".into(),
-            shell: "".into(),
-        }
-    }
-}
 
 /// Capability sets: bit n is capability n in `linux/capability.h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -412,4 +363,40 @@ impl Process {
         summaries.truncate(1 + SUMMARY_ANCESTORS_MAX);
         summaries
     }
+}
+
+/// How a process came to be in its container.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum ContainerEntry {
+    /// The process is the runtime, and hasn't executed the container's command yet.
+    Runtime,
+    /// The process is this command or one of its descendants.
+    Command(Arc<RuntimeCommand>),
+}
+
+/// A command that the runtime started in a container.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RuntimeCommand {
+    pub process: ProcessKey,
+    pub started_at: Timestamp,
+    /// The process's exec count while it runs this command.
+    pub exec_count: u32,
+    /// Whether this is the container's first command.
+    pub is_init: bool,
+    pub has_tty: bool,
+    /// Includes `argv[0]`. `None` unless the exec was captured in full.
+    pub arguments: Option<Box<[Text]>>,
+    /// Whether `argv[0]` is a `#!` script in one of the default `PATH` directories.
+    pub is_script_in_path: bool,
+    /// A hash of the arguments. Set only if the command was seen to start the way that a probe
+    /// does, without a terminal or any input.
+    pub unattended_hash: Option<Text>,
+}
+
+/// The parts of a pod spec that explain why the runtime starts commands in one container.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct ContainerSpec {
+    /// The commands of the exec probes and lifecycle hooks.
+    pub probes: Vec<Vec<Text>>,
+    pub is_ephemeral: bool,
 }

@@ -8,7 +8,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{FieldValue, Text};
 
 use super::COMMON_MACROS_FILE;
-use super::builder::{Builder, MacroState, Problem};
+use super::builder::{Builder, MacroState, OverlappingRules, Problem};
 use super::definitions::{
     Definitions, ExceptionDefinition, ListDefinition, MacroDefinition, RuleDefinition,
 };
@@ -16,7 +16,6 @@ use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
 use super::options::{AdditionalField, LoadOptions, OutputAddition};
-use super::overlaps::OverlappingRules;
 use super::report::{Code, Location};
 use super::set::{CompiledCondition, Rule};
 use crate::condition::ast::{Expression, Literal, Right, Test};

@@ -7,13 +7,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::Text;
+use tiercel_alert::{Priority, Text};
 
 use super::file::item::{MacroItem, RuleItem};
 use super::file::list::Items;
 use super::file::merge::MergedItems;
 use super::file::source::{Scalar, SourceText};
-use super::overlaps::OverlappingRules;
 use super::report::{Code, Diagnostic, Location};
 use crate::condition::ast::Expression;
 use crate::condition::{CompileError, Plan};
@@ -35,6 +34,21 @@ pub(crate) struct Builder {
     /// reported once, no matter how many rules use the macro.
     pub(super) reported_macro_warnings: FxHashSet<(Arc<str>, usize)>,
     pub(super) run_lints: bool,
+}
+
+/// The loaded overlapping rules, keyed by name.
+#[derive(Debug, Default)]
+pub(super) struct OverlappingRules(pub(super) FxHashMap<String, OverlappingRule>);
+
+/// A Falco rule that detects the same activity as a built-in rule. See the `overlaps` module.
+#[derive(Debug)]
+pub(super) struct OverlappingRule {
+    /// Like `published_condition`, this is the value that Falco published, before any changes from
+    /// later files.
+    pub(super) priority: Priority,
+    pub(super) published_condition: Expression,
+    /// The condition after all files are merged, or `None` if the operator disabled the rule.
+    pub(super) effective_condition: Option<Expression>,
 }
 
 /// The state of a macro during resolution.

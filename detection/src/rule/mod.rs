@@ -129,7 +129,7 @@ impl RuleSet {
         merged.resolve_sigma_correlations();
 
         let mut builder = builder::Builder::new(merged, run_lints);
-        builder.overlaps = overlaps::OverlappingRules::find(files, &mut builder, options);
+        builder.overlaps = builder::OverlappingRules::find(files, &mut builder, options);
         let rules = builder.build_rules(options);
         let definitions = Arc::new(builder.definitions());
 

@@ -5,30 +5,15 @@
 //! if an overlapping rule of equal or higher priority reports the event. It still reports anything
 //! that its overlapping rules miss.
 
-use rustc_hash::FxHashMap;
 use tiercel_alert::Priority;
 
-use super::builder::Builder;
+use super::builder::{Builder, OverlappingRule, OverlappingRules};
 use super::file::item::RuleItem;
 use super::file::merge::MergedItems;
 use super::options::LoadOptions;
 use super::set::RuleFile;
 use crate::condition::ast::Expression;
 use crate::condition::{DEPTH_MAX, compile, parse};
-
-/// The loaded overlapping rules, keyed by name.
-#[derive(Debug, Default)]
-pub(super) struct OverlappingRules(FxHashMap<String, OverlappingRule>);
-
-#[derive(Debug)]
-struct OverlappingRule {
-    /// Like `published_condition`, this is the value that Falco published, before any changes from
-    /// later files.
-    priority: Priority,
-    published_condition: Expression,
-    /// The condition after all files are merged, or `None` if the operator disabled the rule.
-    effective_condition: Option<Expression>,
-}
 
 impl OverlappingRules {
     /// Finds the overlapping rules in `files`, which must already be merged into `builder`.

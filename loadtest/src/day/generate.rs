@@ -7,24 +7,11 @@ use rand::{Rng as _, SeedableRng as _};
 use serde::Deserialize;
 use tiercel_alert::{Alert, FieldValue, Priority, ProcessSummary, Text, Timestamp};
 
-use super::lab_activities;
+use super::{DAY_MS, DayAlert, lab_activities};
 
 /// The host kinds in `activities.yaml`, with the number of hosts of each kind. The `falco` hosts
 /// run Falco.
 const FLEET: [(&str, u32); 3] = [("node", 16), ("build", 4), ("falco", 6)];
-
-pub(super) const DAY_MS: u64 = 86_400_000;
-
-/// One alert in a generated day.
-#[derive(Debug, Clone)]
-pub struct DayAlert {
-    pub alert: Alert,
-    /// Whether the alert comes from Falco, in which case it has no process list.
-    pub is_from_falco: bool,
-    /// The attack that this alert belongs to, if any: 0 is a web shell, 1 a stolen key, 2 a miner
-    /// in a pod, and 3 an attacker who triggers only warnings.
-    pub attack: Option<usize>,
-}
 
 /// An entry in `activities.yaml`: a series of commands run on one host.
 #[derive(Debug, Default, Deserialize)]

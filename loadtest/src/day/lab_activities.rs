@@ -5,7 +5,7 @@ use rand::Rng as _;
 use rand::rngs::StdRng;
 use tiercel_alert::Timestamp;
 
-use super::generate::{DAY_MS, DayAlert};
+use super::{DAY_MS, DayAlert};
 use crate::recorded::{self, Replay};
 
 /// Number of simulated hosts of each kind (`web`, `db` and `app`).

@@ -16,8 +16,8 @@ use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail};
 use futures::future::try_join_all;
-pub use generate::{DayAlert, generate};
-use tiercel_alert::Text;
+pub use generate::generate;
+use tiercel_alert::{Alert, Text};
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_proto::envelope::{Lane, SpoolId};
 use tiercel_proto::v1;
@@ -27,6 +27,19 @@ use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+
+const DAY_MS: u64 = 86_400_000;
+
+/// One alert in a generated day.
+#[derive(Debug, Clone)]
+pub struct DayAlert {
+    pub alert: Alert,
+    /// Whether the alert comes from Falco, in which case it has no process list.
+    pub is_from_falco: bool,
+    /// The attack that this alert belongs to, if any: 0 is a web shell, 1 a stolen key, 2 a miner
+    /// in a pod, and 3 an attacker who triggers only warnings.
+    pub attack: Option<usize>,
+}
 
 /// A day is sent in rounds of this many alerts. All hosts send concurrently within a round, so
 /// order is preserved only per host.

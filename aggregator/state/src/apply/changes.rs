@@ -9,10 +9,10 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, InternalRule, Text};
 use tiercel_proto::{AlertId, Sequence};
 
-use crate::delivery::conversation::Subject;
+use crate::delivery::conversation::{Purpose, Subject};
 use crate::delivery::conversations::RECORD_BYTES;
 use crate::delivery::digest::{Digest, DigestEntry};
-use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::delivery::outbox::OutboxEntry;
 use crate::triage::incident::Recipient;
 use crate::{
     Effect, Incident, IncidentChange, NotificationEvent, State, StoredAlert, UnixMillis, direct_id,

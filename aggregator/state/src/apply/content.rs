@@ -6,9 +6,9 @@ use std::sync::Arc;
 use tiercel_alert::{SpreadKey, Text};
 use uuid::Uuid;
 
-use crate::delivery::conversation::{Message, SubjectKey};
+use crate::delivery::conversation::{Message, Purpose, SubjectKey};
 use crate::delivery::digest::{Digest, DigestEntry};
-use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::delivery::outbox::OutboxEntry;
 use crate::{
     Content, DecodeAlertError, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread,
     Notification, NotificationEvent, NotificationId, RateLimitSummary, State, decode_alert,

@@ -7,9 +7,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
+use crate::delivery::conversation::Purpose;
 use crate::delivery::dead_letters::DeadLetter;
 use crate::delivery::digest::Digest;
-use crate::delivery::outbox::{DeliveryState, OutboxEntry, Purpose};
+use crate::delivery::outbox::{DeliveryState, OutboxEntry};
 use crate::{
     AttemptResult, Completion, Effect, FailureReason, NotificationId, Owner, State, UnixMillis,
     UserActionError,

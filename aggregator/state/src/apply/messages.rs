@@ -7,10 +7,10 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
-use crate::delivery::conversation::{Message, Update};
+use crate::delivery::conversation::{Message, Purpose, Update};
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::INCIDENTS_MAX;
-use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::delivery::outbox::OutboxEntry;
 use crate::triage::incident::RULES_MAX;
 use crate::{
     Audience, Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId,

@@ -11,10 +11,10 @@ use tiercel_proto::response::{Record, Requester};
 use tiercel_proto::{AlertId, Sequence};
 
 use super::notify::Action;
-use crate::delivery::conversation::Subject;
+use crate::delivery::conversation::{Purpose, Subject};
 use crate::delivery::conversations::RECORD_BYTES;
 use crate::delivery::digest::{Digest, DigestEntry};
-use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::delivery::outbox::OutboxEntry;
 use crate::triage::containments::containment_key;
 use crate::triage::incident::Recipient;
 use crate::{

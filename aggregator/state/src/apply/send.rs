@@ -8,11 +8,11 @@ use tiercel_alert::Text;
 use tiercel_proto::Sequence;
 
 use crate::delivery::conversation::{
-    Conversation, ConversationView, Message, Subject, SubjectKey, Update,
+    Conversation, ConversationView, Message, Purpose, Subject, SubjectKey, Update,
 };
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::{Digest, DigestEntry};
-use crate::delivery::outbox::{OutboxEntry, Purpose};
+use crate::delivery::outbox::OutboxEntry;
 use crate::triage::incident::Recipient;
 use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 

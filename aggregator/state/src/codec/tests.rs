@@ -13,9 +13,9 @@ use uuid::Uuid;
 
 use super::*;
 use crate::apply::delivery_log::LoggedSubject;
-use crate::delivery::conversation::SubjectKey;
+use crate::delivery::conversation::{Purpose, SubjectKey};
 use crate::delivery::conversations::Timer;
-use crate::delivery::outbox::{DeliveryState, Purpose};
+use crate::delivery::outbox::DeliveryState;
 use crate::fleet::rule_bundles::tests::command;
 use crate::suppress::rate_limits::BucketKind;
 use crate::tests::ada;

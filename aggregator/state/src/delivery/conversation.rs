@@ -20,12 +20,11 @@ use tiercel_alert::{IncidentGroupKey, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
 use super::digest::{Digest, DigestEntry};
-use super::outbox::Purpose;
 use crate::keys::hash_strings;
 use crate::triage::incidents::Incidents;
 use crate::{
-    Audience, GroupKey, Grouping, Incident, IncidentStatus, MessageKey, NotificationId, Policy,
-    Sender, Target, UnixMillis,
+    Audience, GroupKey, Grouping, Incident, IncidentStatus, MessageKey, NotificationEvent,
+    NotificationId, Policy, Sender, Target, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -63,6 +62,24 @@ pub(crate) struct Subject {
     /// The conversation resets after this long without a finding.
     quiet_ms: u64,
     dedup_window_ms: u64,
+}
+
+/// What a notification does to its message.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Purpose {
+    /// Posts a new message, which may page someone.
+    Post,
+    /// Reports that the message's finding has occurred again, or replaces a page's finding with a
+    /// more severe one. The message is edited if the receiver supports that, and otherwise sent
+    /// again.
+    Repeat,
+    /// Replies to the message.
+    Reply,
+    /// Updates the message's status or alert count.
+    Update {
+        event: NotificationEvent,
+        is_new_status: bool,
+    },
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

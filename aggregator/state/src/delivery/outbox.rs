@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize, Serializer};
 use tiercel_alert::{Priority, Text};
 use tiercel_config::pluralize;
 
-use super::conversation::{Subject, SubjectKey};
+use super::conversation::{Purpose, Subject, SubjectKey};
 use super::digest::Digest;
 use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
 
@@ -60,24 +60,6 @@ pub(crate) struct OutboxEntry {
     pub(crate) result_unknown: bool,
     /// Whether the receiver rejected an earlier attempt.
     pub(crate) was_rejected: bool,
-}
-
-/// What a notification does to its message.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) enum Purpose {
-    /// Posts a new message, which may page someone.
-    Post,
-    /// Reports that the message's finding has occurred again, or replaces a page's finding with a
-    /// more severe one. The message is edited if the receiver supports that, and otherwise sent
-    /// again.
-    Repeat,
-    /// Replies to the message.
-    Reply,
-    /// Updates the message's status or alert count.
-    Update {
-        event: NotificationEvent,
-        is_new_status: bool,
-    },
 }
 
 /// Whether a notification is pending or in flight.

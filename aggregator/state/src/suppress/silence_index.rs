@@ -10,7 +10,7 @@ use tiercel_detection::search::matcher::Matcher;
 use tiercel_proto::view::{ValueView, visit_fields};
 use uuid::Uuid;
 
-use crate::{Silence, StoredAlert};
+use crate::StoredAlert;
 
 /// Matcher keys that can't be indexed, because they are neither output fields nor string fields of
 /// [`StoredAlert`].
@@ -46,29 +46,29 @@ struct Requirement<'a> {
 }
 
 impl SilenceIndex {
-    pub(super) fn new<'a>(silences: impl Iterator<Item = &'a Silence> + Clone) -> Self {
-        let requirements = |silence: &'a Silence| {
-            silence
-                .matchers
-                .iter()
-                .filter_map(Requirement::from_matcher)
-        };
+    /// Indexes silences, given each one's ID and matchers.
+    pub(super) fn new<'a>(silences: impl Iterator<Item = (Uuid, &'a [Matcher])> + Clone) -> Self {
+        let requirements =
+            |matchers: &'a [Matcher]| matchers.iter().filter_map(Requirement::from_matcher);
 
         let mut use_counts: FxHashMap<Requirement<'_>, usize> = FxHashMap::default();
-        for requirement in silences.clone().flat_map(requirements) {
+        for requirement in silences
+            .clone()
+            .flat_map(|(_, matchers)| requirements(matchers))
+        {
             *use_counts.entry(requirement).or_default() += 1;
         }
 
         let mut index = Self::default();
-        for silence in silences {
-            index.all.push(silence.id);
+        for (id, matchers) in silences {
+            index.all.push(id);
 
             // Pick the most selective requirement. Selectivity is unknown, so as a heuristic,
             // prefer a long string that few other silences require.
-            let rarest = requirements(silence)
+            let rarest = requirements(matchers)
                 .min_by_key(|req| (use_counts[req], req.key == "rule", Reverse(req.text.len())));
             let Some(requirement) = rarest else {
-                index.unindexed.push(silence.id);
+                index.unindexed.push(id);
                 continue;
             };
 
@@ -77,7 +77,7 @@ impl SilenceIndex {
                 "hostname" => &mut index.by_hostname,
                 field => index.by_field.entry(field.as_bytes().into()).or_default(),
             };
-            value_index.add(requirement, silence.id);
+            value_index.add(requirement, id);
         }
         index
     }
@@ -188,7 +188,7 @@ mod tests {
     use tiercel_proto::v1;
 
     use super::*;
-    use crate::{Matchers, Sender, UnixMillis};
+    use crate::{Matchers, Sender, Silence, UnixMillis};
 
     fn silence(number: usize, matchers: Vec<String>) -> Silence {
         Silence {
@@ -227,7 +227,8 @@ mod tests {
 
         let alert = alert(&json!({"origin.kind": "job", "origin.name": "7"}));
 
-        let candidates = SilenceIndex::new(silences.iter()).candidates(&alert);
+        let candidates =
+            SilenceIndex::new(silences.iter().map(Silence::index_entry)).candidates(&alert);
         assert_eq!(candidates, [silences[7].id]);
     }
 
@@ -244,7 +245,8 @@ mod tests {
 
         let alert = alert(&json!({"proc.name": "tar", "fd.name": "/srv/17/a"}));
 
-        let candidates = SilenceIndex::new(silences.iter()).candidates(&alert);
+        let candidates =
+            SilenceIndex::new(silences.iter().map(Silence::index_entry)).candidates(&alert);
         assert_eq!(candidates, [silences[17].id]);
     }
 
@@ -257,7 +259,8 @@ mod tests {
 
         let alert = alert(&json!({"x": vec!["a"; 1_000], "y": "b"}));
 
-        let candidates = SilenceIndex::new(silences.iter()).candidates(&alert);
+        let candidates =
+            SilenceIndex::new(silences.iter().map(Silence::index_entry)).candidates(&alert);
         assert_eq!(candidates, silences.map(|silence| silence.id));
     }
 
@@ -299,7 +302,7 @@ mod tests {
                 .map(|(number, matchers)| silence(number, matchers))
                 .collect();
 
-            let candidates = SilenceIndex::new(silences.iter()).candidates(&alert);
+            let candidates = SilenceIndex::new(silences.iter().map(Silence::index_entry)).candidates(&alert);
 
             for silence in silences.iter().filter(|silence| silence.matchers.all_match(&alert)) {
                 prop_assert!(candidates.contains(&silence.id), "{}", silence.matchers);

@@ -87,6 +87,10 @@ impl SilenceState {
 }
 
 impl Silence {
+    pub(super) fn index_entry(&self) -> (Uuid, &[Matcher]) {
+        (self.id, &self.matchers.0)
+    }
+
     /// Returns the silence's state at time `now`.
     pub fn state(&self, now: UnixMillis) -> SilenceState {
         if now >= self.ends_at {
@@ -338,9 +342,11 @@ impl Silences {
             return None;
         }
 
-        let index = self
-            .index
-            .get_or_insert_with(|| Arc::new(SilenceIndex::new(self.by_id.values())));
+        let index = self.index.get_or_insert_with(|| {
+            Arc::new(SilenceIndex::new(
+                self.by_id.values().map(Silence::index_entry),
+            ))
+        });
 
         let labels = Labels::from_alert(alert);
         let suppresses = |silence: &Silence| {

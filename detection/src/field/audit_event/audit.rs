@@ -4,11 +4,9 @@ use std::borrow::Cow;
 
 use serde_json::Value as Json;
 
-use tiercel_alert::truncate;
-
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
-use super::workload::Workload;
+use super::workload::{Workload, repository};
 
 /// Where a field's value comes from.
 enum FieldSource {
@@ -322,18 +320,6 @@ fn images(containers: std::slice::Iter<'_, Json>) -> Option<Vec<Cow<'_, str>>> {
 
 fn first_image(event: &Json) -> Option<Cow<'_, str>> {
     images(items(event, CONTAINERS, &Argument::Index(0))?)?.pop()
-}
-
-/// Strips the tag and digest from an image reference. A colon before a slash introduces the
-/// registry port, not a tag.
-pub(super) fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
-    let tagged = image.split_once('@').map_or(&*image, |(tagged, _)| tagged);
-    let name = tagged.rsplit_once('/').map_or(tagged, |(_, name)| name);
-    let end = tagged.len() - name.find(':').map_or(0, |colon| name.len() - colon);
-    match image {
-        Cow::Borrowed(image) => Cow::Borrowed(truncate(image, end)),
-        Cow::Owned(image) => Cow::Owned(truncate(&image, end).to_owned()),
-    }
 }
 
 fn any_privileged(event: &Json) -> Option<bool> {

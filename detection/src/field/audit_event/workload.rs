@@ -1,11 +1,11 @@
 //! The `ka.req.workload.*` fields. Unlike Falco's `ka.req.pod.*` fields, they also cover pod
 //! templates and patches.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
 
 use serde_json::{Value as Json, json};
-
-use super::audit::repository;
+use tiercel_alert::truncate;
 
 const HOST_NAMESPACES: [&str; 3] = ["hostIPC", "hostNetwork", "hostPID"];
 
@@ -113,4 +113,16 @@ fn to_partial_object(operation: &Json) -> Option<Json> {
             json!({key: inner})
         }
     }))
+}
+
+/// Strips the tag and digest from an image reference. A colon before a slash introduces the
+/// registry port, not a tag.
+pub(super) fn repository(image: Cow<'_, str>) -> Cow<'_, str> {
+    let tagged = image.split_once('@').map_or(&*image, |(tagged, _)| tagged);
+    let name = tagged.rsplit_once('/').map_or(tagged, |(_, name)| name);
+    let end = tagged.len() - name.find(':').map_or(0, |colon| name.len() - colon);
+    match image {
+        Cow::Borrowed(image) => Cow::Borrowed(truncate(image, end)),
+        Cow::Owned(image) => Cow::Owned(truncate(&image, end).to_owned()),
+    }
 }

@@ -2,7 +2,8 @@
 
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
 use super::event_view::EventView;
-use super::{descriptor, errno, paths, render};
+use super::{descriptor, errno, render};
+use crate::event::path::{is_normalized, normalize};
 use crate::event::{EventKind, FdKind, Parameter, ParameterValue, SyscallInterface, Trust, kinds};
 use crate::output_context::time;
 
@@ -291,7 +292,7 @@ pub(super) fn is_fd_path(view: EventView<'_>, value: &ParameterValue) -> bool {
     let ParameterValue::Path { given, resolved } = value else {
         return false;
     };
-    let path = paths::normalized(resolved.as_ref().unwrap_or(given));
+    let path = normalized(resolved.as_ref().unwrap_or(given));
     let fd = view.event.fd.as_ref();
     fd.is_some_and(|fd| Value::text(&fd.name) == path)
 }
@@ -322,9 +323,7 @@ fn absolute_path<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'
         Some(resolved.as_ref().unwrap_or(given))
     });
     let path_index = usize::from(!wants_first_path);
-    arguments
-        .nth(path_index)
-        .map(|path| paths::normalized(path))
+    arguments.nth(path_index).map(|path| normalized(path))
 }
 
 /// Returns the number of bytes read or written, or `None` unless the event is a successful I/O
@@ -399,5 +398,14 @@ fn bit_mask(parameter: &Parameter) -> Option<u64> {
         ParameterValue::Flags(bits, _) | ParameterValue::Enum(bits, _) => Some(*bits),
         ParameterValue::Mode(mode) => Some((*mode).into()),
         _ => None,
+    }
+}
+
+/// Normalizes an absolute path. A relative one, such as a symlink's target, is left unchanged.
+pub(super) fn normalized(given: &str) -> Value<'_> {
+    if given.starts_with('/') && !is_normalized(given) {
+        Value::owned(normalize(given))
+    } else {
+        Value::text(given)
     }
 }

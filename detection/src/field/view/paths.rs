@@ -4,7 +4,6 @@
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use super::{descriptor, generic};
-use crate::event::path::{is_normalized, normalize};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
 /// Returns an `fs.*` field's value, or `None` if the event doesn't have it.
@@ -182,15 +181,6 @@ fn path<'a>(view: EventView<'a>, parameter: &str, is_raw: bool) -> Option<Value<
     };
     Some(match alias.or(resolved) {
         Some(path) => Value::text(path),
-        None => normalized(given),
+        None => generic::normalized(given),
     })
-}
-
-/// Normalizes an absolute path. A relative one, such as a symlink's target, is left unchanged.
-pub(super) fn normalized(given: &str) -> Value<'_> {
-    if given.starts_with('/') && !is_normalized(given) {
-        Value::owned(normalize(given))
-    } else {
-        Value::text(given)
-    }
 }

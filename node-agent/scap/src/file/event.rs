@@ -4,7 +4,10 @@ use std::sync::Arc;
 
 use super::block::Block;
 use super::cursor::Cursor;
-use super::{Metadata, ScapError, Values, tables};
+use super::{
+    DescriptorEntry, GroupEntry, Interface, MachineInfo, ProcessEntry, ScapError, UserEntry,
+    Values, tables,
+};
 
 /// Event types whose stored length is [`EXCESS_BYTES`] too large, due to a bug in the tools that
 /// wrote them.
@@ -35,6 +38,21 @@ pub struct CapturedEvent {
     pub new_capture: Option<Arc<Metadata>>,
     /// Parameter values. Trailing parameters may be missing, and an empty value means unset.
     pub values: Values,
+}
+
+/// The host state at the start of a capture.
+#[derive(Debug, Clone, Default)]
+pub struct Metadata {
+    /// The host's name, CPU count, memory size and boot time.
+    pub machine: MachineInfo,
+    /// The process list, with one entry per thread.
+    pub processes: Vec<ProcessEntry>,
+    /// File descriptors by thread ID.
+    pub descriptors: Vec<(i64, Vec<DescriptorEntry>)>,
+    pub users: Vec<UserEntry>,
+    pub groups: Vec<GroupEntry>,
+    /// Network interfaces.
+    pub interfaces: Vec<Interface>,
 }
 
 /// Layout of an event block.

@@ -20,8 +20,8 @@ mod values;
 
 pub use descriptor::{DescriptorEntry, DescriptorTarget, L4};
 pub use error::ScapError;
-pub use event::CapturedEvent;
+pub use event::{CapturedEvent, Metadata};
 pub use host::{GroupEntry, Interface, MachineInfo, UserEntry};
 pub use process::ProcessEntry;
-pub use reader::{Metadata, Reader};
+pub use reader::Reader;
 pub use values::Values;

@@ -11,31 +11,13 @@ use super::descriptor::read_descriptors;
 use super::event::{self, Layout};
 use super::host::{read_accounts, read_interfaces, read_machine};
 use super::process::read_processes;
-use super::{
-    CapturedEvent, DescriptorEntry, GroupEntry, Interface, MachineInfo, ProcessEntry, ScapError,
-    UserEntry,
-};
+use super::{CapturedEvent, Metadata, ScapError};
 
 const SECTION_BLOCK_TYPE: u32 = 0x0a0d_0d0a;
 const SECTION_MAGIC: u32 = 0x1a2b_3c4d;
 /// The magic number in a file with the opposite byte order.
 const SECTION_MAGIC_SWAPPED: u32 = SECTION_MAGIC.swap_bytes();
 const MAJOR_VERSION_MAX: u16 = 1;
-
-/// The host state at the start of a capture.
-#[derive(Debug, Clone, Default)]
-pub struct Metadata {
-    /// The host's name, CPU count, memory size and boot time.
-    pub machine: MachineInfo,
-    /// The process list, with one entry per thread.
-    pub processes: Vec<ProcessEntry>,
-    /// File descriptors by thread ID.
-    pub descriptors: Vec<(i64, Vec<DescriptorEntry>)>,
-    pub users: Vec<UserEntry>,
-    pub groups: Vec<GroupEntry>,
-    /// Network interfaces.
-    pub interfaces: Vec<Interface>,
-}
 
 /// A decoded block type.
 enum BlockType {

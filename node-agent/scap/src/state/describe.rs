@@ -12,9 +12,9 @@ use tiercel_detection::event::{
 use super::CaptureState;
 use super::call::Call;
 use super::descriptor::{Descriptor, Endpoints, LOWER_LAYER, UPPER_LAYER};
-use super::family::Family;
 use super::parameters::{self, polled_descriptors};
 use super::state_update::absolute_path;
+use super::thread::Family;
 
 /// Builds a rule engine event. `call` must already have been applied to `state`.
 ///

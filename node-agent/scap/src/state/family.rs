@@ -7,25 +7,7 @@ use std::sync::Arc;
 use tiercel_detection::event::Process;
 
 use super::CaptureState;
-use super::thread::{Thread, process_key};
-
-/// A thread's process and the processes related to it.
-#[derive(Debug, Clone)]
-pub(super) struct Family {
-    pub(super) process: Arc<Process>,
-    /// The ancestors, parent first.
-    pub(super) lineage: Arc<[Arc<Process>]>,
-    /// The leaders of the session, of the process group as seen in the thread's PID namespace, and
-    /// of the process group as seen on the host.
-    pub(super) leaders: [Option<Arc<Process>>; 3],
-}
-
-/// A thread's cached process and family, each tagged with the state versions it was built from.
-#[derive(Debug, Default)]
-pub(super) struct Cache {
-    process: Option<([Option<u64>; 3], Arc<Process>)>,
-    family: Option<([u64; 2], Family)>,
-}
+use super::thread::{Family, Thread, process_key};
 
 impl CaptureState {
     /// Returns the thread's family, rebuilding it if the cache is stale.

@@ -8,7 +8,6 @@ use tiercel_detection::event::{Capabilities, Process, ProcessKey};
 use super::call::{split_nul_terminated, text};
 use super::containers::{Cgroups, Containers};
 use super::descriptor::DescriptorTable;
-use super::family::Cache;
 use crate::file::{CapturedEvent, ProcessEntry};
 
 /// Falco's encoding of the `clone` flags.
@@ -64,6 +63,24 @@ pub(super) struct TransientState {
     pub(super) cache: Cache,
     /// The saved enter event of the syscall in progress.
     pub(super) enter_event: Option<CapturedEvent>,
+}
+
+/// A thread's process and the processes related to it.
+#[derive(Debug, Clone)]
+pub(super) struct Family {
+    pub(super) process: Arc<Process>,
+    /// The ancestors, parent first.
+    pub(super) lineage: Arc<[Arc<Process>]>,
+    /// The leaders of the session, of the process group as seen in the thread's PID namespace, and
+    /// of the process group as seen on the host.
+    pub(super) leaders: [Option<Arc<Process>>; 3],
+}
+
+/// A thread's cached process and family, each tagged with the state versions it was built from.
+#[derive(Debug, Default)]
+pub(super) struct Cache {
+    pub(super) process: Option<([Option<u64>; 3], Arc<Process>)>,
+    pub(super) family: Option<([u64; 2], Family)>,
 }
 
 impl Thread {
