@@ -115,7 +115,8 @@ pub use suppress::silences::{Matchers, Recurrence, Silence, SilenceState};
 pub use tiercel_alert::{Fingerprint, SpreadKey};
 pub use time::{UnixMillis, rfc3339};
 pub use triage::decision::{
-    Attribution, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, SeenIncident,
+    Attribution, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, Seen,
+    SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
 pub use triage::outage::ReportedOutage;

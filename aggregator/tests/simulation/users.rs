@@ -7,7 +7,7 @@ use rand::Rng as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_state::{
-    Author, AuthorKind, Classification, Decision, Finding, Matchers, SeenIncident, Silence,
+    Author, AuthorKind, Classification, Decision, Finding, Matchers, Seen, SeenIncident, Silence,
     UnixMillis, UserAction,
 };
 use uuid::Uuid;
@@ -78,9 +78,10 @@ pub(super) fn acknowledge(finding: &Finding) -> UserAction {
 /// Returns a decision on a finding's incident. The decision's note holds the finding's origin, so
 /// that the notification checker can detect a decision that suppresses alerts from another origin.
 fn decide(finding: &Finding, decision: Decision) -> UserAction {
-    let seen = finding
-        .incident
-        .map(|id| SeenIncident { id, revision: None });
+    let seen = finding.incident.map(|id| SeenIncident {
+        id,
+        seen: Seen::Unchecked,
+    });
     UserAction::Decide {
         incidents: Vec::from_iter(seen),
         decision,

@@ -83,17 +83,22 @@ impl Authenticator {
     /// Loads the token files. If a token fails to load, it is disabled and the error is appended to
     /// `errors`.
     pub fn load(settings: &ApiSettings, errors: &mut Vec<anyhow::Error>) -> Self {
-        let tokens = settings.tokens.iter().filter_map(|token| {
-            let result = Token::read(token).context("failed to load `api.tokens`");
-            result.map_err(|error| errors.push(error)).ok()
-        });
-        let tokens = tokens.collect();
+        let mut tokens = Vec::new();
+        for token in &settings.tokens {
+            match Token::read(token).context("failed to load `api.tokens`") {
+                Ok(token) => tokens.push(token),
+                Err(error) => errors.push(error),
+            }
+        }
 
-        let agent_token_hash = settings.agent_token_file.as_ref().and_then(|path| {
-            let result =
-                token::read_join_token_file(path).context("failed to load `agent_ca.token_file`");
-            Some(sha256(&result.map_err(|error| errors.push(error)).ok()?))
-        });
+        let mut agent_token_hash = None;
+        if let Some(path) = &settings.agent_token_file {
+            match token::read_join_token_file(path).context("failed to load `agent_ca.token_file`")
+            {
+                Ok(token) => agent_token_hash = Some(sha256(&token)),
+                Err(error) => errors.push(error),
+            }
+        }
 
         Self {
             agent_token_hash,

@@ -28,7 +28,7 @@ use tiercel_history::Filter;
 use tiercel_notify::{ActionLink, LinkAction, LinkError, escape_html};
 use tiercel_proto::AlertId;
 use tiercel_state::{
-    Author, AuthorKind, Decision, Incident, IncidentStatus, Matchers, SeenIncident, Silence,
+    Author, AuthorKind, Decision, Incident, IncidentStatus, Matchers, Seen, SeenIncident, Silence,
     UserAction,
 };
 use uuid::Uuid;
@@ -243,7 +243,7 @@ async fn acknowledge(
         .filter_map(|incident| {
             Some(SeenIncident {
                 id: incident.id,
-                revision: Some(*revisions.get(&incident.id)?),
+                seen: Seen::Through(*revisions.get(&incident.id)?),
             })
         })
         .collect();

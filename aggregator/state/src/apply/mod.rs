@@ -39,7 +39,7 @@ use crate::accounts::Accounts;
 use crate::audit::{AuditEntry, AuditLog, Author, Change};
 use crate::cluster::expiry_clock::{ExpiryClock, TimeJump};
 use crate::cluster::membership::Membership;
-use crate::delivery::conversations::Conversations;
+use crate::delivery::conversations::{Conversations, Sweep};
 use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::fleet::agent_tokens::AgentTokens;
@@ -458,8 +458,7 @@ impl State {
         self.rate_limits.expire(self.now);
         self.fire_due_timers(effects);
 
-        let is_urgent = false;
-        self.sweep_conversations(is_urgent);
+        self.sweep_conversations(Sweep::Routine);
         if self.now.since_ms(self.last_expiry_at) >= EXPIRE_INTERVAL_MS {
             self.expire_inactive(effects);
         }

@@ -7,7 +7,7 @@ use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
 use crate::delivery::conversation::{Conversation, Subject, SubjectKey};
-use crate::delivery::conversations::{RECORD_BYTES, Timer};
+use crate::delivery::conversations::{RECORD_BYTES, Sweep, Timer};
 use crate::delivery::digest::{AddOutcome, Digest, DigestEntry};
 use crate::policy::OTHER_RULES;
 use crate::suppress::rate_limits::RateLimited;
@@ -173,8 +173,7 @@ impl State {
         }
 
         // Notifications delivered since the last sweep still count against the quota.
-        let is_urgent = true;
-        self.sweep_conversations(is_urgent);
+        self.sweep_conversations(Sweep::OverQuota);
         self.conversations.has_room(receiver, &sender)
     }
 

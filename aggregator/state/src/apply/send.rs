@@ -10,7 +10,7 @@ use tiercel_proto::Sequence;
 use crate::delivery::conversation::{
     Conversation, ConversationView, Message, Purpose, Subject, SubjectKey, Update,
 };
-use crate::delivery::conversations::Timer;
+use crate::delivery::conversations::{Sweep, Timer};
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::OutboxEntry;
 use crate::triage::incident::Recipient;
@@ -21,8 +21,8 @@ use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 const BLOCKED_RETRY_MS: u64 = 300_000;
 
 impl State {
-    pub(super) fn sweep_conversations(&mut self, is_urgent: bool) {
-        if self.conversations.is_sweep_due(self.now, is_urgent) {
+    pub(super) fn sweep_conversations(&mut self, sweep: Sweep) {
+        if self.conversations.is_sweep_due(self.now, sweep) {
             self.counters.messages_evicted +=
                 self.conversations
                     .sweep(&self.outbox, &self.incidents, self.now);

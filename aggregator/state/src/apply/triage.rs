@@ -6,7 +6,7 @@ use tiercel_alert::{OriginKind, Priority, Text};
 use tiercel_proto::AlertId;
 
 use crate::{
-    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, SeenIncident, State,
+    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, Seen, SeenIncident, State,
     StoredAlert, UnixMillis, UserActionError,
 };
 
@@ -15,25 +15,25 @@ impl State {
     /// `None` if nothing changed.
     pub(super) fn apply_decision(
         &mut self,
-        seen: &[SeenIncident],
+        incidents: &[SeenIncident],
         decision: &Decision,
         note: &Text,
         author: &Author,
         effects: &mut Vec<Effect>,
     ) -> Result<Option<Change>, UserActionError> {
-        self.check_decision(seen, decision)?;
+        self.check_decision(incidents, decision)?;
 
         let name: Text = author.to_string().into();
         let now = self.now;
         let mut changed = BTreeSet::new();
-        for SeenIncident { id, revision } in seen {
+        for SeenIncident { id, seen } in incidents {
             let would_change = self
                 .incidents
                 .get(*id)
                 .is_some_and(|incident| incident.is_changed_by(decision, &name));
             if would_change && changed.insert(*id) {
                 self.incidents.update(*id, |incident| {
-                    incident.decide(decision, author, note, *revision, now);
+                    incident.decide(decision, author, note, *seen, now);
                 });
             }
         }
@@ -60,17 +60,17 @@ impl State {
 
     fn check_decision(
         &self,
-        seen: &[SeenIncident],
+        incidents: &[SeenIncident],
         decision: &Decision,
     ) -> Result<(), UserActionError> {
         let mut exists = false;
-        for SeenIncident { id, revision } in seen {
+        for SeenIncident { id, seen } in incidents {
             let Some(incident) = self.incidents.get(*id) else {
                 continue;
             };
             exists = true;
 
-            if matches!(decision, Decision::Resolve(_)) && incident.has_findings_since(*revision) {
+            if matches!(decision, Decision::Resolve(_)) && incident.has_unseen_findings(*seen) {
                 return Err(UserActionError::UnseenFindings);
             }
             if *decision == Decision::Comment && !incident.has_room_for_comment() {
@@ -167,10 +167,7 @@ impl State {
                     && outage.is_none_or(|outage| outage.resolves_automatically)
                     && !incident.status.is_closed()
             })
-            .map(|incident| SeenIncident {
-                id: incident.id,
-                revision: Some(incident.revision),
-            })
+            .map(|incident| incident.as_seen())
             .collect();
         if !outages.is_empty() {
             let decision = Decision::Resolve(None);
@@ -271,9 +268,14 @@ impl State {
                     && !incident.has_unreported_findings
                     && !unseen_incidents.contains(&incident.id)
                     && lists_all_rules(incident);
+                let seen = if has_seen_all {
+                    Seen::Through(incident.revision)
+                } else {
+                    Seen::Partly
+                };
                 SeenIncident {
                     id: incident.id,
-                    revision: Some(if has_seen_all { incident.revision } else { 0 }),
+                    seen,
                 }
             })
             .collect()

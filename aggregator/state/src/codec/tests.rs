@@ -492,6 +492,7 @@ fn type_layouts() -> String {
     );
     trace!(
         AgentState,
+        crate::Seen,
         crate::StopCause,
         crate::Presence,
         AgentChange,

@@ -35,6 +35,13 @@ pub(crate) const SUMMARIES_MAX: usize = 1_000;
 const SWEEP_INTERVAL_MS: u64 = 60_000;
 const URGENT_SWEEP_INTERVAL_MS: u64 = 1_000;
 
+/// The reason to remove obsolete conversations.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Sweep {
+    Routine,
+    OverQuota,
+}
+
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Conversations {
     by_receiver: BTreeMap<Text, Receiver>,
@@ -157,12 +164,11 @@ impl Conversations {
         }
     }
 
-    /// Returns whether a sweep is due. `is_urgent` means that a sender is over quota.
-    pub(crate) fn is_sweep_due(&self, now: UnixMillis, is_urgent: bool) -> bool {
-        let interval_ms = if is_urgent {
-            URGENT_SWEEP_INTERVAL_MS
-        } else {
-            SWEEP_INTERVAL_MS
+    /// Returns whether a sweep is due.
+    pub(crate) fn is_sweep_due(&self, now: UnixMillis, sweep: Sweep) -> bool {
+        let interval_ms = match sweep {
+            Sweep::Routine => SWEEP_INTERVAL_MS,
+            Sweep::OverQuota => URGENT_SWEEP_INTERVAL_MS,
         };
         now.since_ms(self.swept_at) >= interval_ms
     }

@@ -99,9 +99,18 @@ pub enum Decision {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SeenIncident {
     pub id: AlertId,
-    /// The [revision](crate::Incident::revision) that the author saw. If `None`, the decision
-    /// applies to the current revision.
-    pub revision: Option<u64>,
+    pub seen: Seen,
+}
+
+/// How much of an incident the author of a decision saw.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Seen {
+    /// Every finding up to this [revision](crate::Incident::revision).
+    Through(u64),
+    /// Only some of the findings, as in a message that doesn't list them all.
+    Partly,
+    /// The author chose to decide on the incident in whatever state it is.
+    Unchecked,
 }
 
 /// An entry in an incident's log.

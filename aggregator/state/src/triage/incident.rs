@@ -18,7 +18,7 @@ use crate::collections::quotas::Quotas;
 use crate::triage::outage::ReportedOutage;
 use crate::{
     Attribution, Audience, Author, AuthorKind, Classification, Decision, IncidentEvent,
-    IncidentStatus, LogEntry, MessageKey, SeenIncident, Sender, StoredAlert, UnixMillis,
+    IncidentStatus, LogEntry, MessageKey, Seen, SeenIncident, Sender, StoredAlert, UnixMillis,
 };
 
 const HOUR_MS: u64 = 3_600_000;
@@ -257,7 +257,7 @@ impl Incident {
     pub fn as_seen(&self) -> SeenIncident {
         SeenIncident {
             id: self.id,
-            revision: Some(self.revision),
+            seen: Seen::Through(self.revision),
         }
     }
 
@@ -506,9 +506,14 @@ impl Incident {
         self.contributors.len() > 1
     }
 
-    /// Returns whether the incident has findings that are newer than `revision`.
-    pub(crate) fn has_findings_since(&self, revision: Option<u64>) -> bool {
-        revision.is_some_and(|seen| seen < self.revision)
+    /// Returns whether the incident has findings that the author of a decision didn't see.
+    pub(crate) fn has_unseen_findings(&self, seen: Seen) -> bool {
+        match seen {
+            Seen::Through(revision) => revision < self.revision,
+            // Findings below `notice` priority need no attention, and leave the revision at 0.
+            Seen::Partly => self.revision > 0,
+            Seen::Unchecked => false,
+        }
     }
 
     /// Returns whether the decision would change the incident.
@@ -528,13 +533,13 @@ impl Incident {
         }
     }
 
-    /// Applies and logs a decision by a user who saw `revision`.
+    /// Applies and logs a user's decision.
     pub(crate) fn decide(
         &mut self,
         decision: &Decision,
         author: &Author,
         note: &Text,
-        revision: Option<u64>,
+        seen: Seen,
         now: UnixMillis,
     ) {
         let name: Text = author.to_string().into();
@@ -574,7 +579,7 @@ impl Incident {
             decision,
             Decision::Acknowledge | Decision::AcknowledgeFromMessage
         );
-        if is_acknowledgment && self.has_findings_since(revision) {
+        if is_acknowledgment && self.has_unseen_findings(seen) {
             self.reopen_keeping_assignee(None, now);
         }
     }

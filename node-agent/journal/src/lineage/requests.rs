@@ -161,7 +161,11 @@ impl Requests {
 
         let is_guest = !is_member && request.daemon == Daemon::Multiplexer;
         self.recent.push_back(request);
-        is_guest.then(|| self.own_sockets.remove(&entry.target))??
+        if is_guest {
+            self.own_sockets.remove(&entry.target).flatten()
+        } else {
+            None
+        }
     }
 
     pub(super) fn may_concern(&self, entry: &Outline<'_>) -> bool {

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use tiercel_alert::{Priority, Text};
 use tiercel_rest as rest;
-use tiercel_state::{AuthorKind, Decision, Incident, SeenIncident, UserAction};
+use tiercel_state::{AuthorKind, Decision, Incident, Seen, SeenIncident, UserAction};
 
 use crate::auth::Principal;
 use crate::resources::audit::apply_user_action;
@@ -60,7 +60,7 @@ pub(crate) async fn triage(
         };
         seen.push(SeenIncident {
             id: incident.id,
-            revision,
+            seen: revision.map_or(Seen::Unchecked, Seen::Through),
         });
     }
 
