@@ -13,8 +13,10 @@ use tiercel_alert::{
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
 
-use crate::triage::outage::ReportedOutage;
-use crate::{Exec, GroupKey, InhibitionKey, UnixMillis, rfc3339};
+use crate::exec::Exec;
+use crate::keys::{GroupKey, InhibitionKey};
+use crate::outage::ReportedOutage;
+use crate::time::{UnixMillis, rfc3339};
 
 /// Who delivered an alert to the cluster. The cluster determines this itself, because alert fields
 /// are untrusted.

@@ -8,12 +8,19 @@ use tiercel_alert::Text;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
+use crate::alert::StoredAlert;
+use crate::audit::Author;
+use crate::cluster::membership::{MembershipChange, MembershipError};
+use crate::delivery::archives::ArchivedBatch;
 use crate::delivery::attempt::{Completion, Owner};
+use crate::effect::Effect;
+use crate::error::UserActionError;
+use crate::fleet::agents::AgentUpdates;
 use crate::fleet::producers::ItemSpan;
-use crate::{
-    AgentUpdates, ArchivedBatch, Author, Effect, LinkKey, MembershipChange, MembershipError,
-    NotificationId, Policy, StoredAlert, UnixMillis, UserAction, UserActionError,
-};
+use crate::notification::{LinkKey, NotificationId};
+use crate::policy::Policy;
+use crate::time::UnixMillis;
+use crate::user_action::UserAction;
 
 /// A command in the Raft log. Changes requested by a user, program or member have an [`Author`];
 /// the rest originate with the leader.

@@ -8,8 +8,8 @@ use std::borrow::Cow;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, FieldValue, MASK, Text};
 
-use crate::UnixMillis;
 use crate::keys::hash_strings;
+use crate::time::UnixMillis;
 
 /// The tolerated difference between the API server's clock and the node's.
 const CLOCK_SKEW_MS: u64 = 10_000;

@@ -6,10 +6,13 @@ use std::net::IpAddr;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text};
 
-use crate::{
-    Author, NewConfig, Policy, Router, SecretHash, Sender, StoredAlert, UnixMillis, internal_alert,
-    rfc3339,
-};
+use crate::accounts::SecretHash;
+use crate::alert::{Sender, StoredAlert, internal_alert};
+use crate::audit::Author;
+use crate::cluster::config::NewConfig;
+use crate::policy::Policy;
+use crate::routing::router::Router;
+use crate::time::{UnixMillis, rfc3339};
 
 /// A change that gives access to the cluster's keys, and the alert that reports it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

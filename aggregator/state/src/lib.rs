@@ -55,6 +55,7 @@ mod format;
 mod handover;
 mod keys;
 mod notification;
+mod outage;
 mod policy;
 mod routing;
 mod spools;
@@ -106,6 +107,7 @@ pub use notification::{
     Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentChange, IncidentThread,
     LinkKey, Notification, NotificationEvent, NotificationId, RateLimitSummary,
 };
+pub use outage::ReportedOutage;
 pub use policy::Policy;
 pub use routing::route::{GroupBy, InhibitRule, Route, RouteResult, Targets};
 pub use routing::router::Router;
@@ -119,7 +121,6 @@ pub use triage::decision::{
     SeenIncident,
 };
 pub use triage::incident::{Contributor, Incident, IncidentLocation, IncidentRule};
-pub use triage::outage::ReportedOutage;
 pub use user_action::UserAction;
 
 /// The combined limits of the tables that grow with alerts: incidents, dead letters, and one

@@ -4,7 +4,11 @@
 
 use tiercel_proto::{AlertId, Sequence};
 
-use crate::{AlertOutcome, Effect, Item, Record, State, StoredAlert, UnixMillis, direct_id};
+use super::{State, direct_id};
+use crate::alert::StoredAlert;
+use crate::command::Item;
+use crate::effect::{AlertOutcome, Effect, Record};
+use crate::time::UnixMillis;
 
 impl State {
     /// Returns the ongoing incident for the activity's origin, provided that the incident needs

@@ -6,10 +6,13 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
+use super::State;
 use crate::delivery::digest::{CountKey, Digest, DigestEntry, RemovedFindings};
+use crate::effect::Effect;
+use crate::notification::NotificationId;
 use crate::suppress::silences::Silences;
+use crate::time::UnixMillis;
 use crate::triage::incidents::Incidents;
-use crate::{Effect, NotificationId, State, UnixMillis};
 
 impl State {
     /// Cancels findings that are now silenced, whether they're waiting in a conversation or already

@@ -9,15 +9,16 @@ use std::sync::Arc;
 use tiercel_alert::{Alert, InternalRule, Text};
 use tiercel_proto::{AlertId, Sequence};
 
+use super::{State, direct_id};
+use crate::alert::{StoredAlert, internal_alert};
 use crate::delivery::conversation::{Purpose, Subject};
 use crate::delivery::conversations::RECORD_BYTES;
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::OutboxEntry;
-use crate::triage::incident::Recipient;
-use crate::{
-    Effect, Incident, IncidentChange, NotificationEvent, State, StoredAlert, UnixMillis, direct_id,
-    internal_alert,
-};
+use crate::effect::Effect;
+use crate::notification::{IncidentChange, NotificationEvent};
+use crate::time::UnixMillis;
+use crate::triage::incident::{Incident, Recipient};
 
 impl State {
     pub(super) fn publish_changes(

@@ -6,12 +6,14 @@ use std::sync::Arc;
 use tiercel_alert::{SpreadKey, Text};
 use uuid::Uuid;
 
+use super::State;
+use crate::alert::{DecodeAlertError, decode_alert};
 use crate::delivery::conversation::{Message, Purpose, SubjectKey};
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::OutboxEntry;
-use crate::{
-    Content, DecodeAlertError, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread,
-    Notification, NotificationEvent, NotificationId, RateLimitSummary, State, decode_alert,
+use crate::notification::{
+    Content, Finding, FindingGroup, FindingSpread, HostAlerts, IncidentThread, Notification,
+    NotificationEvent, NotificationId, RateLimitSummary,
 };
 
 impl State {

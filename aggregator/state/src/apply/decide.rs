@@ -8,8 +8,12 @@
 use tiercel_alert::Priority;
 use tiercel_proto::AlertId;
 
+use super::State;
+use crate::alert::StoredAlert;
+use crate::effect::{AlertOutcome, Effect, Record};
+use crate::policy::Policy;
+use crate::triage::decision::IncidentStatus;
 use crate::triage::incidents::TriagedAlert;
-use crate::{AlertOutcome, Effect, IncidentStatus, Policy, Record, State, StoredAlert};
 
 impl State {
     /// Determines a new alert's outcome and emits its history record.

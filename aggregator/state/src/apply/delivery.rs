@@ -7,14 +7,16 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
+use super::State;
+use crate::delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
 use crate::delivery::conversation::Purpose;
 use crate::delivery::dead_letters::DeadLetter;
 use crate::delivery::digest::Digest;
 use crate::delivery::outbox::{DeliveryState, OutboxEntry};
-use crate::{
-    AttemptResult, Completion, Effect, FailureReason, NotificationId, Owner, State, UnixMillis,
-    UserActionError,
-};
+use crate::effect::Effect;
+use crate::error::UserActionError;
+use crate::notification::NotificationId;
+use crate::time::UnixMillis;
 
 /// The maximum size of [`State::last_errors`], well above any realistic receiver count. At the
 /// limit, the oldest error is evicted, since its receiver was probably removed.

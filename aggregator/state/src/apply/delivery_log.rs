@@ -6,11 +6,13 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, Text};
 
+use super::State;
 use crate::collections::persistent_map::PersistentMap;
 use crate::delivery::conversation::SubjectKey;
 use crate::delivery::outbox::OutboxEntry;
+use crate::notification::NotificationId;
 use crate::policy::summary_covers;
-use crate::{NotificationId, State, UnixMillis};
+use crate::time::UnixMillis;
 
 /// The log's capacity. Each notification takes about 400 bytes, and the oldest is evicted first.
 /// This covers weeks in a typical cluster, where the volume is low enough for people to read every

@@ -6,11 +6,13 @@
 use tiercel_alert::{Alert, Fingerprint, InternalRule, OriginKind, Priority, Text};
 use tiercel_proto::{AlertId, Sequence};
 
+use super::{State, direct_id};
+use crate::alert::{Audience, Sender, StoredAlert, internal_alert};
 use crate::delivery::digest::DigestEntry;
+use crate::effect::Effect;
+use crate::policy::Policy;
+use crate::triage::incident::Incident;
 use crate::triage::recent_execs::RecentExec;
-use crate::{
-    Audience, Effect, Incident, Policy, Sender, State, StoredAlert, direct_id, internal_alert,
-};
 
 impl State {
     pub(super) fn record_exec_request(

@@ -7,10 +7,14 @@ use tiercel_alert::Text;
 use tiercel_proto::{AlertId, Sequence};
 use uuid::Uuid;
 
-use crate::{
-    AlertOutcome, Effect, Incident, IncidentStatus, Policy, SilenceState, State, StoredAlert,
-    UnixMillis, direct_id,
-};
+use super::{State, direct_id};
+use crate::alert::StoredAlert;
+use crate::effect::{AlertOutcome, Effect};
+use crate::policy::Policy;
+use crate::suppress::silences::SilenceState;
+use crate::time::UnixMillis;
+use crate::triage::decision::IncidentStatus;
+use crate::triage::incident::Incident;
 
 /// An alert's predicted outcome.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -5,7 +5,9 @@
 
 use tiercel_tls::{ClientRole, Role};
 
-use crate::{Author, AuthorKind, Creator, MembershipChange, State};
+use super::State;
+use crate::audit::{Author, AuthorKind, Creator};
+use crate::cluster::membership::MembershipChange;
 
 impl State {
     /// Returns whether a join token's creator is still allowed to create one. A newer account or

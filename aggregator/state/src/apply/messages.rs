@@ -7,15 +7,17 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
+use super::State;
+use crate::alert::Audience;
 use crate::delivery::conversation::{Message, Purpose, Update};
 use crate::delivery::conversations::Timer;
 use crate::delivery::digest::INCIDENTS_MAX;
 use crate::delivery::outbox::OutboxEntry;
+use crate::effect::Effect;
+use crate::keys::MessageKey;
+use crate::notification::{NotificationEvent, NotificationId};
+use crate::triage::decision::{IncidentEvent, IncidentStatus};
 use crate::triage::incident::RULES_MAX;
-use crate::{
-    Audience, Effect, IncidentEvent, IncidentStatus, MessageKey, NotificationEvent, NotificationId,
-    State,
-};
 
 impl State {
     /// Starts tracking the message that a notification will post. Skips rate-limit summaries and

@@ -35,29 +35,38 @@ use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
 use self::delivery_log::DeliveryLog;
-use crate::accounts::Accounts;
-use crate::audit::{AuditEntry, AuditLog, Author, Change};
+use crate::accounts::{Accounts, SecretHash, User};
+use crate::alert::{Sender, StoredAlert};
+use crate::audit::{AuditEntry, AuditLog, Author, AuthorKind, Change};
+use crate::cluster::config::ConfigVersions;
 use crate::cluster::expiry_clock::{ExpiryClock, TimeJump};
 use crate::cluster::membership::Membership;
+use crate::command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};
+use crate::counters::Counters;
+use crate::delivery::archives::Archives;
 use crate::delivery::conversations::{Conversations, Sweep};
 use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
-use crate::fleet::agent_tokens::AgentTokens;
-use crate::fleet::agents::Agents;
+use crate::effect::Effect;
+use crate::fleet::agent_tokens::{AgentToken, AgentTokens};
+use crate::fleet::agents::{AgentChange, AgentUpdates, Agents};
 use crate::fleet::producers::{BatchError, BatchStart, Producers};
+use crate::fleet::revocations::Revocations;
 use crate::fleet::rule_bundles::RuleBundles;
+use crate::fleet::rule_sets::RuleSets;
+use crate::fleet::watches::Watches;
+use crate::notification::LinkKey;
+use crate::policy::Policy;
+use crate::spools::DIRECT_SPOOL;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
-use crate::suppress::silences::Silences;
+use crate::suppress::silences::{Silence, Silences};
+use crate::time::UnixMillis;
 use crate::triage::containments::Containments;
+use crate::triage::decision::IncidentStatus;
+use crate::triage::incident::Incident;
 use crate::triage::incidents::Incidents;
 use crate::triage::recent_execs::RecentExecs;
-use crate::{
-    Admission, AgentChange, AgentToken, AgentUpdates, ApplyResult, Archives, AuthorKind, Batch,
-    BatchReply, Command, ConfigVersions, Counters, DIRECT_SPOOL, Effect, Incident, IncidentStatus,
-    Item, LinkKey, Numbering, Policy, Reply, Revocations, RuleSets, SecretHash, Sender, Silence,
-    StoredAlert, UnixMillis, User, Watches,
-};
 
 /// How often to remove old silences, incidents, agents and producers from the state.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;

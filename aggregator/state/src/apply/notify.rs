@@ -6,15 +6,17 @@ use std::sync::{Arc, LazyLock};
 use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 
+use super::State;
+use crate::alert::{Audience, StoredAlert, Target};
 use crate::delivery::conversation::{Conversation, Subject, SubjectKey};
 use crate::delivery::conversations::{RECORD_BYTES, Sweep, Timer};
 use crate::delivery::digest::{AddOutcome, Digest, DigestEntry};
-use crate::policy::OTHER_RULES;
+use crate::effect::{AlertOutcome, Effect};
+use crate::policy::{OTHER_RULES, Policy};
 use crate::suppress::rate_limits::RateLimited;
 use crate::triage::finding::{Finding, NotificationLogEntry, ReportedAlert};
-use crate::triage::incident::Novelty;
+use crate::triage::incident::{Incident, Novelty};
 use crate::triage::incidents::TriagedAlert;
-use crate::{AlertOutcome, Audience, Effect, Incident, Policy, State, StoredAlert, Target};
 
 /// The placeholder rule name for a rate-limit summary that covers several rules.
 static SHARED_SUMMARY_RULE: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into());

@@ -3,9 +3,9 @@
 use std::fmt::{self, Write as _};
 
 use super::State;
-use crate::InhibitionKey;
 use crate::delivery::outbox::DeliveryState;
 use crate::fleet::producers::LaneProgress;
+use crate::keys::InhibitionKey;
 
 impl State {
     /// Renders the main tables and the counters in a fixed order.

@@ -11,16 +11,18 @@ use tiercel_proto::response::{Record, Requester};
 use tiercel_proto::{AlertId, Sequence};
 
 use super::notify::Action;
+use super::{State, direct_id};
+use crate::alert::{Sender, StoredAlert, internal_alert};
 use crate::delivery::conversation::{Purpose, Subject};
 use crate::delivery::conversations::RECORD_BYTES;
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::OutboxEntry;
+use crate::effect::Effect;
+use crate::keys::MessageKey;
+use crate::policy::Policy;
 use crate::triage::containments::containment_key;
-use crate::triage::incident::Recipient;
-use crate::{
-    Effect, Incident, IncidentStatus, MessageKey, Policy, Sender, State, StoredAlert, direct_id,
-    internal_alert,
-};
+use crate::triage::decision::IncidentStatus;
+use crate::triage::incident::{Incident, Recipient};
 
 impl State {
     /// Adds a record to the incident that the user requested the response from. A policy's record

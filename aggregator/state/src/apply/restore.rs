@@ -3,12 +3,16 @@
 
 use uuid::Uuid;
 
+use super::State;
+use crate::audit::{Author, Change};
 use crate::cluster::expiry_clock::ExpiryClock;
+use crate::cluster::membership::{MembershipChange, MembershipError};
+use crate::delivery::attempt::FailureReason;
 use crate::delivery::outbox::DeliveryState;
 use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
+use crate::time::UnixMillis;
 use crate::triage::recent_execs::RecentExecs;
-use crate::{Author, Change, FailureReason, MembershipChange, MembershipError, State, UnixMillis};
 
 /// Parameters for the new cluster.
 #[derive(Debug, Clone)]

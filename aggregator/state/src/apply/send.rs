@@ -7,14 +7,18 @@ use std::sync::Arc;
 use tiercel_alert::Text;
 use tiercel_proto::Sequence;
 
+use super::{State, direct_id};
+use crate::alert::StoredAlert;
 use crate::delivery::conversation::{
     Conversation, ConversationView, Message, Purpose, Subject, SubjectKey, Update,
 };
 use crate::delivery::conversations::{Sweep, Timer};
 use crate::delivery::digest::{Digest, DigestEntry};
 use crate::delivery::outbox::OutboxEntry;
+use crate::effect::Effect;
+use crate::keys::MessageKey;
+use crate::notification::NotificationId;
 use crate::triage::incident::Recipient;
-use crate::{Effect, MessageKey, NotificationId, State, StoredAlert, direct_id};
 
 /// The retry interval for findings that are blocked by a pending notification. They're normally
 /// sent when that notification completes, but it may never complete, for example after a restore.

@@ -5,10 +5,15 @@ use std::collections::BTreeSet;
 use tiercel_alert::{OriginKind, Priority, Text};
 use tiercel_proto::AlertId;
 
-use crate::{
-    Author, AuthorKind, Change, Decision, Effect, Incident, MessageKey, Seen, SeenIncident, State,
-    StoredAlert, UnixMillis, UserActionError,
-};
+use super::State;
+use crate::alert::StoredAlert;
+use crate::audit::{Author, AuthorKind, Change};
+use crate::effect::Effect;
+use crate::error::UserActionError;
+use crate::keys::MessageKey;
+use crate::time::UnixMillis;
+use crate::triage::decision::{Decision, Seen, SeenIncident};
+use crate::triage::incident::Incident;
 
 impl State {
     /// Applies a user's decision to the incidents atomically. Returns the audit log entry, or

@@ -3,10 +3,16 @@
 use tiercel_config::pluralize;
 use tiercel_tls::Role;
 
-use crate::{
-    Author, Change, Effect, Item, KeyGrant, KeyHandover, NewRevocation, Revocation, Silence, State,
-    UserAction, UserActionError, rfc3339,
-};
+use super::State;
+use crate::audit::{Author, Change};
+use crate::command::Item;
+use crate::effect::Effect;
+use crate::error::UserActionError;
+use crate::fleet::revocations::{NewRevocation, Revocation};
+use crate::handover::{KeyGrant, KeyHandover};
+use crate::suppress::silences::Silence;
+use crate::time::rfc3339;
+use crate::user_action::UserAction;
 
 /// How long `UserAction::AuditOnce` deduplicates identical changes by the same author. Agents
 /// reject repeated requests for longer than this, so a request can't run twice with only one audit

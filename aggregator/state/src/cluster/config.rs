@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-use crate::{Author, Change, UnixMillis, UserActionError};
+use crate::audit::{Author, Change};
+use crate::error::UserActionError;
+use crate::time::UnixMillis;
 
 /// The number of versions to keep. A file that matches an evicted version is treated as new.
 const VERSIONS_MAX: usize = 100;

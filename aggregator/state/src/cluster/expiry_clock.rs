@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::UnixMillis;
+use crate::time::UnixMillis;
 
 /// The longest gap between commands that doesn't count as a jump. The leader commits a command at
 /// least once an hour.

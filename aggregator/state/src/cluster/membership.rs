@@ -6,8 +6,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use uuid::Uuid;
 
+use crate::audit::{Author, Change, Creator};
+use crate::error::UserActionError;
 use crate::format::FORMAT;
-use crate::{Author, Change, Creator, UnixMillis, UserActionError};
+use crate::time::UnixMillis;
 
 /// The maximum number of joining members, and therefore of unused join tokens. A cluster has only a
 /// few members.

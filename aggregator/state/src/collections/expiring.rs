@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
-use crate::UnixMillis;
+use crate::time::UnixMillis;
 
 /// A map in which each entry has an expiration time. The expiration index isn't serialized.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::{Sender, SenderKind};
+use crate::alert::{Sender, SenderKind};
 
 /// A table's limits, in either bytes or entries.
 #[derive(Debug, Clone, Copy)]

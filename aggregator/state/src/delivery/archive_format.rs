@@ -5,7 +5,10 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use tiercel_alert::{Alert, FalcoDocument, ProcessSummary, Text};
 
-use crate::{AlertOutcome, ArchiveAlert, Sender, SenderKind, UnixMillis, rfc3339};
+use super::archives::ArchiveAlert;
+use crate::alert::{Sender, SenderKind};
+use crate::effect::AlertOutcome;
+use crate::time::{UnixMillis, rfc3339};
 
 /// The `tiercel` object in an archived alert.
 #[derive(Debug, Serialize, Deserialize)]

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Alert, Fingerprint, Text};
 use tiercel_proto::AlertId;
 
-use crate::{AlertOutcome, ArchiveCursor, Sender, UnixMillis};
+use crate::alert::Sender;
+use crate::effect::{AlertOutcome, ArchiveCursor};
+use crate::time::UnixMillis;
 
 /// The maximum number of archives, including any that are no longer configured. At the limit, the
 /// one that's furthest behind is evicted.

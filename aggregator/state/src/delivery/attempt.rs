@@ -5,7 +5,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
-use crate::{NotificationId, UnixMillis};
+use crate::notification::NotificationId;
+use crate::time::UnixMillis;
 
 /// The leader process that claimed a notification for delivery.
 ///

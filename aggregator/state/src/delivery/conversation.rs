@@ -20,12 +20,14 @@ use tiercel_alert::{IncidentGroupKey, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
 use super::digest::{Digest, DigestEntry};
-use crate::keys::hash_strings;
+use crate::alert::{Audience, Grouping, Sender, Target};
+use crate::keys::{GroupKey, MessageKey, hash_strings};
+use crate::notification::{NotificationEvent, NotificationId};
+use crate::policy::Policy;
+use crate::time::UnixMillis;
+use crate::triage::decision::IncidentStatus;
+use crate::triage::incident::Incident;
 use crate::triage::incidents::Incidents;
-use crate::{
-    Audience, GroupKey, Grouping, Incident, IncidentStatus, MessageKey, NotificationEvent,
-    NotificationId, Policy, Sender, Target, UnixMillis,
-};
 
 const HOUR_MS: u64 = 3_600_000;
 

@@ -12,9 +12,11 @@ use tiercel_alert::Text;
 use super::conversation::{Conversation, Message, SubjectKey};
 use super::digest::REFERENCE_BYTES;
 use super::outbox::Outbox;
+use crate::alert::Sender;
 use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
+use crate::keys::MessageKey;
+use crate::time::UnixMillis;
 use crate::triage::incidents::Incidents;
-use crate::{MessageKey, Sender, UnixMillis};
 
 /// Byte limits for one receiver's conversations, messages and pending notifications. They allow
 /// about 4,000 pending notifications per agent. Once a sender exceeds its quota, for example after

@@ -6,8 +6,11 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 
+use super::attempt::FailureReason;
 use super::outbox::OutboxEntry;
-use crate::{FailureReason, NotificationId, Sender, UnixMillis};
+use crate::alert::Sender;
+use crate::notification::NotificationId;
+use crate::time::UnixMillis;
 
 /// Maximum number of dead letters. Past this limit, the sender using the most space loses its
 /// oldest dead letter.

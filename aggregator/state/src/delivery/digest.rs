@@ -12,8 +12,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Fingerprint, OriginKind, Priority, SpreadKey, Text};
 use tiercel_proto::AlertId;
 
+use crate::alert::{Sender, StoredAlert};
 use crate::collections::quotas::{QuotaLimits, Quotas};
-use crate::{Sender, StoredAlert, UnixMillis};
+use crate::time::UnixMillis;
 
 /// Maximum number of shown findings.
 pub(crate) const SHOWN_MAX: usize = 20;

@@ -9,9 +9,13 @@ use serde::{Deserialize, Serialize, Serializer};
 use tiercel_alert::{Priority, Text};
 use tiercel_config::pluralize;
 
+use super::attempt::Owner;
 use super::conversation::{Purpose, Subject, SubjectKey};
 use super::digest::Digest;
-use crate::{MessageKey, NotificationEvent, NotificationId, Owner, Sender, UnixMillis};
+use crate::alert::Sender;
+use crate::keys::MessageKey;
+use crate::notification::NotificationId;
+use crate::time::UnixMillis;
 
 /// Undelivered notifications and their indexes. The outbox's size is bounded by the sender quotas
 /// in the `conversations` module.

@@ -10,7 +10,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_config::pluralize;
 
-use crate::{Change, Creator, SecretHash, UnixMillis, UserActionError};
+use crate::accounts::SecretHash;
+use crate::audit::{Change, Creator};
+use crate::error::UserActionError;
+use crate::time::UnixMillis;
 
 /// Maximum number of valid tokens, assuming one per group of hosts being provisioned.
 const TOKENS_MAX: usize = 1_000;

@@ -10,7 +10,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_health::CheckResult;
 
-use crate::{Policy, StoredAlert, UnixMillis};
+use crate::alert::StoredAlert;
+use crate::policy::Policy;
+use crate::time::UnixMillis;
 
 /// Maximum number of registered agents, at about 600 bytes each. Heartbeats from additional agents
 /// are only counted.

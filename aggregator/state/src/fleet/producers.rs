@@ -11,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 
-use crate::{Agents, UnixMillis};
+use super::agents::Agents;
+use crate::time::UnixMillis;
 
 /// Maximum number of spools, at about 300 bytes each. This allows 20 recent restarts for each of
 /// 10,000 agents.

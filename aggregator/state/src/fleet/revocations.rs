@@ -8,7 +8,10 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_tls::{Identity, Role};
 
-use crate::{Author, AuthorKind, Change, SecretHash, UnixMillis, UserActionError};
+use crate::accounts::SecretHash;
+use crate::audit::{Author, AuthorKind, Change};
+use crate::error::UserActionError;
+use crate::time::UnixMillis;
 
 /// Maximum number of revoked names per quota. Names are never removed, because certificate
 /// lifetimes are unbounded.

@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_proto::RULES_BYTES_MAX;
 
-use crate::{Agents, UserActionError};
+use super::agents::Agents;
+use crate::error::UserActionError;
 
 /// Maximum number of stored rule sets. A fleet normally uses only a few, and twice that many while
 /// its rules are being updated.

@@ -5,7 +5,9 @@ use tiercel_alert::Text;
 use tiercel_config::pluralize;
 use tiercel_proto::{AlertId, WATCHES_MAX, v1};
 
-use crate::{Change, UnixMillis, UserActionError, rfc3339};
+use crate::audit::Change;
+use crate::error::UserActionError;
+use crate::time::{UnixMillis, rfc3339};
 
 /// See [`v1::Watch`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,11 +10,10 @@ use tiercel_alert::{Alert, FieldValue, Text};
 use tiercel_detection::search::SearchCondition;
 use tiercel_detection::search::matcher::Matcher;
 
-use crate::keys::hash_strings;
-use crate::{
-    Audience, GroupKey, Grouping, Inhibition, InhibitionKey, SenderKind, Target, TimeInterval,
-    UnixMillis,
-};
+use super::time_interval::TimeInterval;
+use crate::alert::{Audience, Grouping, Inhibition, SenderKind, Target};
+use crate::keys::{GroupKey, InhibitionKey, hash_strings};
+use crate::time::UnixMillis;
 
 /// Maximum length of a label value in a notification. The group key uses the untruncated values.
 const LABEL_BYTES_MAX: usize = 256;

@@ -6,7 +6,8 @@ use tiercel_alert::Alert;
 use tiercel_proto::{ConvertError, v1};
 
 use super::route::{InhibitRule, Route};
-use crate::{Sender, StoredAlert, UnixMillis};
+use crate::alert::{Sender, StoredAlert};
+use crate::time::UnixMillis;
 
 /// The route tree and the inhibition rules.
 #[derive(Debug, Clone)]

@@ -6,7 +6,7 @@ use jiff::tz::TimeZone;
 use jiff::{Timestamp, ZonedDateTime};
 use tiercel_alert::Text;
 
-use crate::UnixMillis;
+use crate::time::UnixMillis;
 
 /// A named time interval, defined as the union of its periods.
 #[derive(Debug, Clone, PartialEq)]

@@ -3,9 +3,11 @@
 use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
+use crate::alert::{Inhibition, Sender, StoredAlert};
 use crate::collections::expiring::ExpiringMap;
 use crate::collections::quotas::{QuotaLimits, Quotas};
-use crate::{Inhibition, InhibitionKey, Sender, StoredAlert, UnixMillis};
+use crate::keys::InhibitionKey;
+use crate::time::UnixMillis;
 
 /// Limits on the number of active source alerts. Once a sender has used up its quota, its new
 /// source alerts don't inhibit anything.

@@ -12,9 +12,11 @@
 use serde::{Deserialize, Serialize};
 use tiercel_alert::Priority;
 
+use crate::alert::StoredAlert;
 use crate::collections::expiring::ExpiringMap;
 use crate::keys::hash_strings;
-use crate::{Policy, StoredAlert, UnixMillis};
+use crate::policy::Policy;
+use crate::time::UnixMillis;
 
 /// A sender gets at most half of a rule's limit.
 const SENDER_COST: u64 = 2;

@@ -10,7 +10,7 @@ use tiercel_detection::search::matcher::Matcher;
 use tiercel_proto::view::{ValueView, visit_fields};
 use uuid::Uuid;
 
-use crate::StoredAlert;
+use crate::alert::StoredAlert;
 
 /// Matcher keys that can't be indexed, because they are neither output fields nor string fields of
 /// [`StoredAlert`].

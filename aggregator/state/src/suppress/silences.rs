@@ -12,9 +12,10 @@ use tiercel_detection::search::matcher::{Matcher, MatcherError};
 use uuid::Uuid;
 
 use super::silence_index::SilenceIndex;
-use crate::alert::can_be_silenced;
+use crate::alert::{StoredAlert, can_be_silenced, decode_alert};
 use crate::delivery::digest::{CountKey, DigestEntry};
-use crate::{StoredAlert, UnixMillis, UserActionError, decode_alert};
+use crate::error::UserActionError;
+use crate::time::UnixMillis;
 
 /// Maximum number of pending and active silences. Every accepted alert is checked against all
 /// silences that the index can't rule out.

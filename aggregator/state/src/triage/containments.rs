@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 use tiercel_proto::response::{Outcome, Record};
 
-use crate::Sender;
+use crate::alert::Sender;
 use crate::keys::hash_strings;
 
 /// Past this limit, an agent's oldest containment is forgotten. Its end is still reported, to the

@@ -5,7 +5,8 @@ use tiercel_alert::Text;
 use tiercel_proto::AlertId;
 use tiercel_proto::response::Record;
 
-use crate::{Sender, UnixMillis};
+use crate::alert::Sender;
+use crate::time::UnixMillis;
 
 /// An incident's status, ordered from most to least urgent.
 #[derive(

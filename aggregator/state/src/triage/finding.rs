@@ -5,8 +5,9 @@ use serde::{Deserialize, Serialize};
 use tiercel_alert::{Priority, Text};
 use tiercel_proto::AlertId;
 
+use crate::alert::{Sender, StoredAlert};
 use crate::keys::hash_strings;
-use crate::{Sender, StoredAlert, UnixMillis};
+use crate::time::UnixMillis;
 
 /// The memory charged to a sender's quota for each finding. This covers the finding's entry in its
 /// incident's map and two notification log entries.

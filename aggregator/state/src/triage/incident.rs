@@ -12,14 +12,18 @@ use tiercel_alert::{
 use tiercel_proto::AlertId;
 use tiercel_proto::response::Record;
 
+use super::decision::{
+    Attribution, Classification, Decision, IncidentEvent, IncidentStatus, LogEntry, Seen,
+    SeenIncident,
+};
 use super::finding::{FINDING_BYTES, Finding, Occurrence};
+use crate::alert::{Audience, Sender, StoredAlert};
+use crate::audit::{Author, AuthorKind};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::Quotas;
-use crate::triage::outage::ReportedOutage;
-use crate::{
-    Attribution, Audience, Author, AuthorKind, Classification, Decision, IncidentEvent,
-    IncidentStatus, LogEntry, MessageKey, Seen, SeenIncident, Sender, StoredAlert, UnixMillis,
-};
+use crate::keys::MessageKey;
+use crate::outage::ReportedOutage;
+use crate::time::UnixMillis;
 
 const HOUR_MS: u64 = 3_600_000;
 

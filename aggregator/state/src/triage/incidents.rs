@@ -16,13 +16,16 @@ use tiercel_alert::{
 use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence};
 use tiercel_proto::response::Record;
 
+use super::decision::IncidentStatus;
 use super::finding::Finding;
-use super::incident::{Novelty, Recipient};
+use super::incident::{Incident, Novelty, Recipient};
+use crate::alert::{Sender, StoredAlert};
 use crate::collections::persistent_map::PersistentMap;
 use crate::collections::quotas::{QuotaLimits, Quotas, TableLimits};
 use crate::keys::hash_strings;
 use crate::policy::OTHER_RULES;
-use crate::{DIRECT_SPOOL, Incident, IncidentStatus, Sender, StoredAlert, UnixMillis};
+use crate::spools::DIRECT_SPOOL;
+use crate::time::UnixMillis;
 
 const HOUR_MS: u64 = 3_600_000;
 const DAY_MS: u64 = 24 * HOUR_MS;

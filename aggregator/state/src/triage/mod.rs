@@ -5,5 +5,4 @@ pub(crate) mod decision;
 pub(crate) mod finding;
 pub(crate) mod incident;
 pub(crate) mod incidents;
-pub(crate) mod outage;
 pub(crate) mod recent_execs;

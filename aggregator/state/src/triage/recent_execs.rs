@@ -5,8 +5,10 @@ use std::collections::{BTreeMap, VecDeque};
 use serde::{Deserialize, Serialize};
 use tiercel_proto::AlertId;
 
+use crate::alert::Sender;
 use crate::collections::quotas::{QuotaLimits, Quotas};
-use crate::{Exec, Sender, UnixMillis};
+use crate::exec::Exec;
+use crate::time::UnixMillis;
 
 /// A session can be open for hours before its first alert, and a log shipper can be down as long.
 const RETENTION_MS: u64 = 24 * 3_600_000;

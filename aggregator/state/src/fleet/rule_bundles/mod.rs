@@ -12,7 +12,11 @@ use tiercel_proto::bundle::Labels;
 use tiercel_proto::v1::SignedBundle;
 
 use super::agents::AGENTS_MAX;
-use crate::{AgentState, Agents, Author, Change, Matchers, UnixMillis, UserActionError};
+use crate::audit::{Author, Change};
+use crate::error::UserActionError;
+use crate::fleet::agents::{AgentState, Agents};
+use crate::suppress::silences::Matchers;
+use crate::time::UnixMillis;
 
 /// Maximum number of stored bundles (at most 11 MiB in total). Past this limit, the oldest bundle
 /// that its pool no longer needs is evicted.
