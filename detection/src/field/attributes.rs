@@ -120,6 +120,8 @@ impl FieldFlags {
     pub const ON_DEMAND: Self = Self(1 << 10);
     /// Only available from the Kubernetes API server.
     pub const API: Self = Self(1 << 11);
+    /// Extracted by code that serves a whole family of fields, based on the field's name.
+    pub const BY_NAME: Self = Self(1 << 12);
 
     /// Returns the union of the two flag sets.
     pub(super) const fn with(self, other: Self) -> Self {

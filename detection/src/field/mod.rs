@@ -6,6 +6,7 @@
 //! [`AuditEventView`] for Kubernetes audit events.
 
 mod attributes;
+#[expect(unreachable_patterns, reason = "`other_fields!` repeats a placeholder")]
 mod audit_event;
 mod catalog;
 mod lookup;
@@ -14,6 +15,7 @@ pub mod properties;
 mod reference;
 mod source;
 mod value;
+#[expect(unreachable_patterns, reason = "`other_fields!` repeats a placeholder")]
 mod view;
 
 pub use attributes::{ArgumentRule, Class, FieldFlags, FieldType};

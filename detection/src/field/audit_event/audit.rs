@@ -4,6 +4,7 @@ use std::borrow::Cow;
 
 use serde_json::Value as Json;
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::json::text;
 use super::workload::{Workload, repository};
@@ -90,10 +91,6 @@ fn container_attribute<'a>(
     )
 }
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields in this class are computed"
-)]
 fn field_source(id: FieldId) -> FieldSource {
     match id {
         FieldId::KaAuditid => One(&["auditID"]),
@@ -155,7 +152,24 @@ fn field_source(id: FieldId) -> FieldSource {
         FieldId::KaRespName => One(RESPONSE_NAME),
         FieldId::KaResponseCode => One(&["responseStatus", "code"]),
         FieldId::KaResponseReason => One(&["responseStatus", "reason"]),
-        _ => Computed,
+        FieldId::KaUriParam
+        | FieldId::KaReqExecCommand
+        | FieldId::KaTargetPodName
+        | FieldId::KaReqBindingSubjectHasName
+        | FieldId::KaReqBindingSubjectsUserNames
+        | FieldId::KaReqBindingSubjectsGroupNames
+        | FieldId::KaReqBindingSubjectsServiceaccountNames
+        | FieldId::KaReqBindingSubjectsServiceaccountNsNames
+        | FieldId::KaReqContainerImage
+        | FieldId::KaReqContainerImageRepository
+        | FieldId::KaReqContainerPrivileged
+        | FieldId::KaReqPodVolumesVolumeType
+        | FieldId::KaReqVolumeHostpath
+        | FieldId::KaReqWorkloadHostPaths
+        | FieldId::KaReqWorkloadImages
+        | FieldId::KaReqWorkloadPrivileges => Computed,
+        // The view knows the cluster.
+        FieldId::KaClusterName | other_fields!(KubernetesAudit) => Computed,
     }
 }
 

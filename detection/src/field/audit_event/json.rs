@@ -4,7 +4,8 @@ use std::borrow::Cow;
 
 use serde_json::Value as Json;
 
-use super::super::{Argument, FieldId, FieldRef, Value};
+use super::super::catalog::other_fields;
+use super::super::{FieldId, FieldRef, Value};
 use crate::event::AuditEvent;
 use crate::output_context::{OutputContext, time};
 
@@ -13,18 +14,18 @@ pub(super) fn value<'a>(
     context: &OutputContext,
     field: &FieldRef,
 ) -> Option<Value<'a>> {
-    Some(match (field.id, &field.argument) {
-        (FieldId::JevtValue | FieldId::JsonValue, Argument::Key(pointer)) => {
-            Value::Text(text(find(&event.value, pointer)?))
+    Some(match field.id {
+        FieldId::JevtValue | FieldId::JsonValue => {
+            Value::Text(text(find(&event.value, field.argument.key()?)?))
         }
-        (FieldId::JevtObj | FieldId::JsonObj, _) => Value::owned(
+        FieldId::JevtObj | FieldId::JsonObj => Value::owned(
             serde_json::to_string_pretty(&event.value)
                 .expect("serializing a JSON value cannot fail"),
         ),
-        (FieldId::JevtRawtime | FieldId::JsonRawtime, _) => Value::owned(event.time.0.to_string()),
-        (FieldId::JevtTime, _) => Value::owned(time::time_of_day(event.time, &context.time_zone)),
-        (FieldId::JevtTimeIso8601, _) => Value::owned(time::iso8601(event.time)),
-        _ => return None,
+        FieldId::JevtRawtime | FieldId::JsonRawtime => Value::owned(event.time.0.to_string()),
+        FieldId::JevtTime => Value::owned(time::time_of_day(event.time, &context.time_zone)),
+        FieldId::JevtTimeIso8601 => Value::owned(time::iso8601(event.time)),
+        other_fields!(Json) => return None,
     })
 }
 

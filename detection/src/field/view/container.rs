@@ -2,6 +2,7 @@
 
 use tiercel_alert::{Text, truncate};
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::event_view::EventView;
 use crate::event::{Container, Mount};
@@ -72,10 +73,6 @@ fn host_value<'a>(id: FieldId) -> Option<Value<'a>> {
 /// Extracts a field for a containerized process. Fields such as the name and image are missing
 /// until the container runtime provides the container's metadata. After that, some unset fields
 /// default to empty or false.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields in this class are never set"
-)]
 fn container_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Value<'a>> {
     let text = |text: &'a Option<Text>| text.as_deref().map(Value::text);
     match field.id {
@@ -127,7 +124,9 @@ fn container_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Val
             Some(pod_labels) => format_labels(pod_labels),
             None => default_text(container),
         },
-        _ => None,
+        // These don't depend on the container; see `value`.
+        FieldId::ContainerStartTs | FieldId::ContainerDuration | FieldId::ContainerUptime => None,
+        other_fields!(Container) => None,
     }
 }
 

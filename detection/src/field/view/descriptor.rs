@@ -2,6 +2,7 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::event_view::EventView;
 use super::on_demand;
@@ -11,68 +12,75 @@ use crate::event::{Endpoint, EventKind, FdKind, FileDescriptor, L4Protocol, Role
 const AT_FDCWD: i64 = -100;
 
 /// Returns an `fd.*` field's value, or `None` if the event doesn't have it.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "`endpoint_value` handles the other fields"
-)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let id = field.id;
 
-    // Most of these fields have a value even if the event has no descriptor.
-    match id {
-        FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName => {
-            return on_demand::hostname(view, id);
-        }
-        FieldId::FdTypes => return types(view, &field.argument),
-        FieldId::FdName => return name(view).map(Value::text),
-        FieldId::FdDirectory => return directory(view).map(Value::text),
-        FieldId::FdTypechar => return type_char(view).map(Value::text),
-        FieldId::FdContainername => return with_container_prefix(view, name(view)?),
-        FieldId::FdContainerdirectory => return with_container_prefix(view, directory(view)?),
-        FieldId::FdNameraw => return raw_name(view).map(Value::text),
-        _ => {}
-    }
+    // The descriptor's number is set even if the syscall failed, but most fields need its type.
+    let fd = view.event.fd.as_ref();
+    let kind = || fd?.kind;
+    let typed = || fd.filter(|fd| fd.kind.is_some());
 
-    // These fields only need the descriptor number, which is set even if the syscall failed.
-    let fd = view.event.fd.as_ref()?;
-    let number = number(fd);
-    match id {
-        FieldId::FdNum => return Some(Value::Signed(number)),
-        // `fd.uid` is a unique ID for the descriptor, not a user ID.
-        FieldId::FdUid => return Some(Value::owned(format!("{}{number}", view.event.thread_id))),
-        _ => {}
-    }
-
-    // The other fields need a descriptor whose type is known.
-    let kind = fd.kind?;
     Some(match id {
-        FieldId::FdType => Value::text(kind.name()),
-        FieldId::FdFilename if kind == FdKind::File => Value::text(file_name(name(view)?)),
-        FieldId::FdL4proto => Value::text(protocol(fd)),
-        FieldId::FdSockfamily => Value::text(family(kind)?),
-        FieldId::FdIsServer => Value::Bool(fd.socket.as_ref().is_some_and(is_server)),
-        FieldId::FdConnected => {
-            Value::Bool(fd.socket.as_ref().is_some_and(|socket| socket.connected))
+        FieldId::FdCipName | FieldId::FdSipName | FieldId::FdLipName | FieldId::FdRipName => {
+            on_demand::hostname(view, id)?
         }
-        FieldId::FdNameChanged => Value::Bool(fd.name_changed),
-        FieldId::FdDev => Value::owned(format!("{:X}", fd.device)),
+        FieldId::FdTypes => types(view, &field.argument)?,
+        FieldId::FdName => Value::text(name(view)?),
+        FieldId::FdDirectory => Value::text(directory(view)?),
+        FieldId::FdTypechar => Value::text(type_char(view)?),
+        FieldId::FdContainername => with_container_prefix(view, name(view)?)?,
+        FieldId::FdContainerdirectory => with_container_prefix(view, directory(view)?)?,
+        FieldId::FdNameraw => Value::text(raw_name(view)?),
+        FieldId::FdNum => Value::Signed(number(fd?)),
+        // `fd.uid` is a unique ID for the descriptor, not a user ID.
+        FieldId::FdUid => Value::owned(format!("{}{}", view.event.thread_id, number(fd?))),
+        FieldId::FdType => Value::text(kind()?.name()),
+        FieldId::FdFilename if kind()? == FdKind::File => Value::text(file_name(name(view)?)),
+        FieldId::FdL4proto => Value::text(protocol(typed()?)),
+        FieldId::FdSockfamily => Value::text(family(kind()?)?),
+        FieldId::FdIsServer => Value::Bool(typed()?.socket.as_ref().is_some_and(is_server)),
+        FieldId::FdConnected => Value::Bool(
+            typed()?
+                .socket
+                .as_ref()
+                .is_some_and(|socket| socket.connected),
+        ),
+        FieldId::FdNameChanged => Value::Bool(typed()?.name_changed),
+        FieldId::FdDev => Value::owned(format!("{:X}", typed()?.device)),
         // Equivalent to glibc's `major` and `minor` macros.
         FieldId::FdDevMajor => {
-            Value::Signed(((fd.device >> 8 & 0xfff) | (fd.device >> 32 & !0xfff)).cast_signed())
+            let device = typed()?.device;
+            Value::Signed(((device >> 8 & 0xfff) | (device >> 32 & !0xfff)).cast_signed())
         }
         FieldId::FdDevMinor => {
-            Value::Signed(((fd.device & 0xff) | (fd.device >> 12 & 0xffff_ff00)).cast_signed())
+            let device = typed()?.device;
+            Value::Signed(((device & 0xff) | (device >> 12 & 0xffff_ff00)).cast_signed())
         }
-        FieldId::FdIno => Value::Signed(fd.inode.cast_signed()),
-        FieldId::FdIsUpperLayer => Value::Bool(fd.upper_layer),
-        FieldId::FdIsLowerLayer => Value::Bool(fd.lower_layer),
+        FieldId::FdIno => Value::Signed(typed()?.inode.cast_signed()),
+        FieldId::FdIsUpperLayer => Value::Bool(typed()?.upper_layer),
+        FieldId::FdIsLowerLayer => Value::Bool(typed()?.lower_layer),
         // As in Falco, outputs print a placeholder if the endpoint exists. Conditions call
         // `endpoint_address` instead.
         FieldId::FdCnet | FieldId::FdSnet | FieldId::FdLnet | FieldId::FdRnet => {
-            endpoint_value(fd.socket.as_ref()?, id)?;
+            endpoint_value(typed()?.socket.as_ref()?, id)?;
             Value::text("<IPNET>")
         }
-        _ => return endpoint_value(fd.socket.as_ref()?, id),
+        FieldId::FdCip
+        | FieldId::FdSip
+        | FieldId::FdLip
+        | FieldId::FdRip
+        | FieldId::FdCport
+        | FieldId::FdSport
+        | FieldId::FdLport
+        | FieldId::FdRport
+        | FieldId::FdCproto
+        | FieldId::FdSproto
+        | FieldId::FdLproto
+        | FieldId::FdRproto => endpoint_value(typed()?.socket.as_ref()?, id)?,
+        FieldId::FdFilename => return None,
+        // These have one value per endpoint, so only conditions can use them.
+        FieldId::FdIp | FieldId::FdNet | FieldId::FdPort | FieldId::FdProto => return None,
+        other_fields!(Descriptor) => return None,
     })
 }
 

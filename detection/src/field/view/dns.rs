@@ -1,12 +1,9 @@
 //! Extracts the `dns.*` fields.
 
+use super::super::catalog::other_fields;
 use super::super::{FieldId, Value};
 use crate::event::DnsMessage;
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields belong to other classes"
-)]
 pub(super) fn value(message: &DnsMessage, id: FieldId) -> Option<Value<'_>> {
     match id {
         FieldId::DnsName => Some(Value::text(&message.name)),
@@ -20,6 +17,6 @@ pub(super) fn value(message: &DnsMessage, id: FieldId) -> Option<Value<'_>> {
             let addresses = message.addresses.iter().map(ToString::to_string);
             Some(Value::List(addresses.map(Value::owned).collect()))
         }
-        _ => None,
+        FieldId::DnsAddresses | other_fields!(Dns) => None,
     }
 }

@@ -1,5 +1,6 @@
 //! Extracts the `evt.*` fields.
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, FieldRef, FieldType, Value};
 use super::event_view::EventView;
 use super::{descriptor, errno, render};
@@ -23,10 +24,6 @@ pub(crate) const CREATED: u64 = 0x4000;
 pub(crate) const MODE_EXECUTE: u64 = 0o111;
 
 /// Returns an `evt.*` field's value, or `None` if the event doesn't have it.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields in this class are never set"
-)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let event = view.event;
 
@@ -140,7 +137,24 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
             Trust::Kernel => "kernel",
             Trust::User => "user",
         }),
-        _ => return None,
+        // Correlation steps, audit events and conditions provide these themselves.
+        FieldId::AlertPriority
+        | FieldId::AlertRule
+        | FieldId::AlertTags
+        | FieldId::EvtPlugininfo
+        | FieldId::EvtPluginname
+        | FieldId::EvtAround => return None,
+        // Falco uses these only internally.
+        FieldId::EvtBuflenFile
+        | FieldId::EvtBuflenFileIn
+        | FieldId::EvtBuflenFileOut
+        | FieldId::EvtBuflenIn
+        | FieldId::EvtBuflenNet
+        | FieldId::EvtBuflenNetIn
+        | FieldId::EvtBuflenNetOut
+        | FieldId::EvtBuflenOut => return None,
+        FieldId::EvtIoDir | FieldId::SyscallType => return None,
+        other_fields!(Event) => return None,
     })
 }
 

@@ -3,6 +3,7 @@
 
 use tiercel_alert::Text;
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, Value};
 use super::event_view::EventView;
 use crate::event::{Descriptors, Endpoint, Event, FdKind, HashedFile, HostState, Socket, kinds};
@@ -60,10 +61,10 @@ fn sha256<'a>(event: &Event, file: HashedFile) -> Option<Value<'a>> {
 /// Returns the value of `indicator.list` or `indicator.value`.
 pub(super) fn indicator<'a>(event: &Event, id: FieldId) -> Option<Value<'a>> {
     let indicator_match = host(event)?.indicator(event)?;
-    Some(Value::owned(if id == FieldId::IndicatorList {
-        indicator_match.list.to_string()
-    } else {
-        indicator_match.value
+    Some(Value::owned(match id {
+        FieldId::IndicatorList => indicator_match.list.to_string(),
+        FieldId::IndicatorValue => indicator_match.value,
+        other_fields!(Indicator) => return None,
     }))
 }
 

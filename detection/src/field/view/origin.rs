@@ -1,5 +1,6 @@
 //! Extracts the `origin.*` fields.
 
+use super::super::catalog::other_fields;
 use super::super::{FieldId, Value};
 use crate::event::cgroup::is_managed_by_user;
 use crate::event::{Event, ExecSession, Origin, Process, User};
@@ -10,10 +11,6 @@ use crate::event::{Event, ExecSession, Origin, Process, User};
 /// Containerized processes have these fields only in an exec session, or if the container runs under
 /// a per-user service manager. In that case the container ID can't be trusted, because the user can
 /// name a cgroup to impersonate any container.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the other fields belong to other classes"
-)]
 pub fn origin_value<'a>(
     process: &'a Process,
     open_logins: Option<&'a str>,
@@ -30,7 +27,12 @@ pub fn origin_value<'a>(
         FieldId::OriginAddress => address(origin, open_logins).map(Value::text),
         FieldId::OriginName => Some(Value::text(origin.name()?)),
         FieldId::OriginEntry => Some(Value::text(origin.entry()?)),
-        _ => None,
+        // Only exec sessions have the first three, and `key` extracts the last.
+        FieldId::OriginHasTty
+        | FieldId::OriginIsDebug
+        | FieldId::OriginStartTs
+        | FieldId::OriginKey => None,
+        other_fields!(Origin) => None,
     }
 }
 

@@ -1,16 +1,13 @@
 //! Extracts `fs.key` and the `fs.path.*` fields, which hold the path arguments of successful
 //! syscalls.
 
+use super::super::catalog::other_fields;
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use super::{descriptor, generic};
 use crate::event::{Event, EventKind, ParameterValue, kinds};
 
 /// Returns an `fs.*` field's value, or `None` if the event doesn't have it.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the class has no other fields"
-)]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id.is_changed_path() {
         return changed_path(view, id);
@@ -40,7 +37,12 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::FsPathSourceraw => (source_and_target(kind)?.0, true),
         FieldId::FsPathTarget => (source_and_target(kind)?.1, false),
         FieldId::FsPathTargetraw => (source_and_target(kind)?.1, true),
-        _ => return None,
+        // These were handled above.
+        FieldId::FsKey
+        | FieldId::FsPathWritten
+        | FieldId::FsPathRemoved
+        | FieldId::FsPathLinked => return None,
+        other_fields!(Path) => return None,
     };
     path(view, parameter, is_raw)
 }

@@ -1,5 +1,6 @@
 //! Extracts the `fdlist.*` fields, which describe the descriptors passed to `poll`.
 
+use super::super::catalog::other_fields;
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use crate::event::{Endpoint, PolledFd};
@@ -7,10 +8,6 @@ use crate::event::{Endpoint, PolledFd};
 /// Placeholder for an unknown descriptor or address.
 const UNKNOWN: &str = "<NA>";
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "the class has no other fields"
-)]
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let polled = &view.capture_details()?.polled_fds;
     let has_connection = polled.iter().any(|fd| fd.endpoints.is_some());
@@ -36,7 +33,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::FdlistSports => join_with(polled, |fd| {
             fd.endpoints.map(|(_, server)| server.port.to_string())
         }),
-        _ => return None,
+        other_fields!(Poll) => return None,
     })
 }
 

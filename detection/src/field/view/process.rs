@@ -3,6 +3,7 @@
 use smallvec::SmallVec;
 use tiercel_alert::Timestamp;
 
+use super::super::catalog::other_fields;
 use super::super::{Argument, FieldId, FieldRef, Value};
 use super::event_view::EventView;
 use super::{capability, on_demand};
@@ -12,10 +13,6 @@ use crate::event::{Process, ProcessKey, User};
 const ENVIRONMENT_BYTES_MAX: usize = 4096;
 
 /// Returns a `proc.*` or `thread.*` field's value, or `None` if it is unknown.
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "`resources` handles the other fields"
-)]
 pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'a>> {
     let process = &*view.event.process;
     let parent = || view.ancestor(1);
@@ -165,7 +162,32 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         }
         FieldId::ThreadCgroups | FieldId::ThreadCgroup if process.cgroup.is_empty() => return None,
         FieldId::ThreadCgroups | FieldId::ThreadCgroup => Value::text(&process.cgroup),
-        _ => return resources(view, field.id),
+        FieldId::ProcNthreads
+        | FieldId::ProcNchilds
+        | FieldId::ProcFdlimit
+        | FieldId::ProcFdopencount
+        | FieldId::ProcFdusage
+        | FieldId::ProcVmsize
+        | FieldId::ProcVmrss
+        | FieldId::ProcVmswap
+        | FieldId::ThreadVmsize
+        | FieldId::ThreadVmrss
+        | FieldId::ThreadPfmajor
+        | FieldId::ThreadPfminor
+        | FieldId::ThreadCpu
+        | FieldId::ThreadCpuUser
+        | FieldId::ThreadCpuSystem
+        | FieldId::ProcExeSha256
+        | FieldId::ProcScriptSha256
+        | FieldId::ProcStdinName
+        | FieldId::ProcStdoutName
+        | FieldId::ProcStderrName
+        | FieldId::ProcStdinType
+        | FieldId::ProcStdoutType
+        | FieldId::ProcStderrType => return resources(view, field.id),
+        // Falco uses these only internally.
+        FieldId::ThreadVmrssB | FieldId::ThreadVmsizeB => return None,
+        other_fields!(Process) => return None,
     })
 }
 
@@ -224,10 +246,6 @@ fn resources(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     })
 }
 
-#[expect(
-    clippy::wildcard_enum_match_arm,
-    reason = "users and groups have no other fields"
-)]
 pub(super) fn account_value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     let process = &*view.event.process;
     Some(match id {
@@ -243,7 +261,7 @@ pub(super) fn account_value(view: EventView<'_>, id: FieldId) -> Option<Value<'_
         FieldId::UserLoginname => Value::text(&process.login_user.name),
         FieldId::GroupGid => Value::Unsigned(process.group.id.into()),
         FieldId::GroupName => Value::text(&process.group.name),
-        _ => return None,
+        other_fields!(User) => return None,
     })
 }
 
