@@ -69,8 +69,8 @@ fn commands() -> Vec<Command> {
     // This uses the script syntax from `crate::tests`. The details don't matter as long as no
     // collection ends up empty.
     let script = "
-        1 admit web-1 1 1 shell cause effect skip:2 bad storm-1 storm-2 storm-3 storm-4 group@chat,desk
-        2 direct known@mail quiet lost@mail
+        1 admit web-1 gen=1 seq=1 shell cause effect skip:2 bad storm-1 storm-2 storm-3 storm-4 group->chat,desk
+        2 direct known->mail quiet lost->mail
         3 claim 1 2 3 4 5
         4 rejected 1/1
         4 sent 5/1 C1
@@ -85,11 +85,11 @@ fn commands() -> Vec<Command> {
         7 push 2 gpu=yes canary=yes
         7 push 3
         7 flooded web-1 3
-        8 admit web-1 1 11 quiet shell group-2@chat,desk
+        8 admit web-1 gen=1 seq=11 quiet shell group-2->chat,desk
         11 tick
         11 claim 11
         11 sent 11/1 G1
-        11 admit web-1 1 14 ssh/a@pager ssh/b@pager";
+        11 admit web-1 gen=1 seq=14 ssh/a->pager ssh/b->pager";
     let lines = script
         .lines()
         .map(str::trim)
@@ -207,7 +207,7 @@ fn commands() -> Vec<Command> {
 
     // More rules than an incident can hold.
     let rules: Vec<String> = (0..=RULES_MAX)
-        .map(|rule| format!("s/r{rule}@none"))
+        .map(|rule| format!("s/r{rule}->none"))
         .collect();
     let flood = command(
         at,

@@ -29,14 +29,14 @@ fn subscriber_gets_every_change_in_order_after_an_outage() {
     run_script(
         &mut state,
         &[
-            "0s direct a/shell@tickets,hook",
+            "0s direct a/shell->tickets,hook",
             "0s claim 1",
             "0s failed 1/1",
             "1s acknowledge a",
         ],
     );
     assign(&mut state, "a", "zoe");
-    run_script(&mut state, &["2s direct a/miner^@none"]);
+    run_script(&mut state, &["2s direct a/miner(critical)->none"]);
     assert!(deliver_to_tickets(&mut state).is_empty());
 
     run_script(&mut state, &["20s resolve a benign"]);
@@ -61,7 +61,7 @@ fn change_does_not_overtake_a_batched_finding() {
     let mut state = State::default();
     run_script(
         &mut state,
-        &["0s direct a/shell+x@tickets a/shell+y@tickets"],
+        &["0s direct a/shell+x->tickets a/shell+y->tickets"],
     );
     assert_eq!(deliver_to_tickets(&mut state), ["finding"]);
 
@@ -75,7 +75,7 @@ fn change_does_not_overtake_a_batched_finding() {
 #[test]
 fn backlog_over_quota_keeps_the_latest_change() {
     let mut state = State::default();
-    run_script(&mut state, &["0s direct a/shell@tickets"]);
+    run_script(&mut state, &["0s direct a/shell->tickets"]);
     for number in 0..100 {
         assign(&mut state, "a", &format!("{}{number}", "x".repeat(100_000)));
     }

@@ -47,7 +47,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         select(vec!["s", "t"]),
         select(vec!["a", "a-2", "b", "c"]),
         select(vec!["+h1", "+h1", "+h2", "+h3", "+=h1", "+=h2"]),
-        select(vec!["", "", "", "^", "_"]),
+        select(vec!["", "", "", "(critical)", "(notice)"]),
         select(vec![
             "pager",
             "pagerduty",
@@ -58,7 +58,7 @@ fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
         ]),
     )
         .prop_map(|(origin, rule, host, priority, receivers)| {
-            format!("{origin}/{rule}{host}{priority}@{receivers}")
+            format!("{origin}/{rule}{host}{priority}->{receivers}")
         });
     let decision = select(vec![
         Decision::Acknowledge,

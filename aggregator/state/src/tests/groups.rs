@@ -10,24 +10,24 @@ fn group_respects_group_wait_and_group_interval() {
     // (70s). By 130s the group is idle, so `group_wait` applies again to `d`.
     check(
         "
-        0s admit web-1 1 1 a@chat b@chat
+        0s admit web-1 gen=1 seq=1 a->chat b->chat
         9s tick
         10s tick
         10s show
         11s claim 1
         11s delivered 1/1
-        20s admit web-1 1 3 c@chat
+        20s admit web-1 gen=1 seq=3 c->chat
         69s tick
         70s tick
         71s claim 2
         71s delivered 2/1
         130s tick
         130s show
-        131s admit web-1 1 4 d@chat
+        131s admit web-1 gen=1 seq=4 d->chat
         141s tick
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@chat b@chat
+            0s admit web-1 gen=1 seq=1 a->chat b->chat
               Accepted { through: Sequence(2) }
               1 a notified chat
               2 b notified chat
@@ -49,7 +49,7 @@ fn group_respects_group_wait_and_group_interval() {
             11s claim 1
               granted [1/1]
             11s delivered 1/1
-            20s admit web-1 1 3 c@chat
+            20s admit web-1 gen=1 seq=3 c->chat
               Accepted { through: Sequence(3) }
               3 c notified chat
             69s tick
@@ -73,7 +73,7 @@ fn group_respects_group_wait_and_group_interval() {
             notifications 2
             delivered 2
             attempts 2
-            131s admit web-1 1 4 d@chat
+            131s admit web-1 gen=1 seq=4 d->chat
               Accepted { through: Sequence(4) }
               4 d notified chat
             141s tick
@@ -88,7 +88,7 @@ fn first_finding_is_sent_immediately_without_group_wait() {
     // 60s `group_interval`. The `notified` outcome means only that a notification will be sent.
     check(
         "
-        0s admit web-1 1 1 a@desk b@desk c@desk
+        0s admit web-1 gen=1 seq=1 a->desk b->desk c->desk
         1s claim 1
         1s delivered 1/1
         59s tick
@@ -96,7 +96,7 @@ fn first_finding_is_sent_immediately_without_group_wait() {
         60s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@desk b@desk c@desk
+            0s admit web-1 gen=1 seq=1 a->desk b->desk c->desk
               Accepted { through: Sequence(3) }
               enqueued for desk
               1 a notified desk
@@ -134,29 +134,29 @@ fn finding_is_resent_after_repeat_interval() {
     // notification.
     check(
         "
-        0s admit web-1 1 1 a@desk
+        0s admit web-1 gen=1 seq=1 a->desk
         1s claim 1
         1s delivered 1/1
-        301s admit web-1 1 2 a@desk
-        302s admit web-1 1 3 a@desk
-        650s admit web-1 1 4 a@desk
+        301s admit web-1 gen=1 seq=2 a->desk
+        302s admit web-1 gen=1 seq=3 a->desk
+        650s admit web-1 gen=1 seq=4 a->desk
         650s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@desk
+            0s admit web-1 gen=1 seq=1 a->desk
               Accepted { through: Sequence(1) }
               enqueued for desk
               1 a notified desk
             1s claim 1
               granted [1/1]
             1s delivered 1/1
-            301s admit web-1 1 2 a@desk
+            301s admit web-1 gen=1 seq=2 a->desk
               Accepted { through: Sequence(2) }
               2 a duplicate of 1, seen 2
-            302s admit web-1 1 3 a@desk
+            302s admit web-1 gen=1 seq=3 a->desk
               Accepted { through: Sequence(3) }
               3 a duplicate of 1, seen 3
-            650s admit web-1 1 4 a@desk
+            650s admit web-1 gen=1 seq=4 a->desk
               Accepted { through: Sequence(4) }
               enqueued for desk
               4 a notified desk
@@ -185,16 +185,16 @@ fn silence_removes_findings_from_groups() {
     // `repeat_interval`.
     check(
         "
-        0s admit web-1 1 1 a@chat b@chat
+        0s admit web-1 gen=1 seq=1 a->chat b->chat
         5s silence 1 0 20 rule=a
         10s tick
         11s silence 2 0 20 rule=b
         11s show
-        310s admit web-1 1 3 a@chat
+        310s admit web-1 gen=1 seq=3 a->chat
         320s tick
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@chat b@chat
+            0s admit web-1 gen=1 seq=1 a->chat b->chat
               Accepted { through: Sequence(2) }
               1 a notified chat
               2 b notified chat
@@ -217,7 +217,7 @@ fn silence_removes_findings_from_groups() {
             routed canceled 1
             notifications 1
             canceled 1
-            310s admit web-1 1 3 a@chat
+            310s admit web-1 gen=1 seq=3 a->chat
               Accepted { through: Sequence(3) }
               3 a notified chat
             320s tick
@@ -229,7 +229,7 @@ fn silence_removes_findings_from_groups() {
 #[test]
 fn group_notification_lists_every_finding() {
     let mut state = State::default();
-    let names: Vec<String> = (0..25).map(|number| format!("a-{number}@chat")).collect();
+    let names: Vec<String> = (0..25).map(|number| format!("a-{number}->chat")).collect();
     let mut output = String::new();
     run_line(
         &mut state,
@@ -261,12 +261,12 @@ fn noisy_host_does_not_hide_others_in_a_group() {
     // web-1 sends more findings than a notification can list. pay-1 then sends one finding, and
     // db-1 sends a critical one.
     let noise: Vec<String> = (0..1_500)
-        .map(|number| format!("a-{number}@chat"))
+        .map(|number| format!("a-{number}->chat"))
         .collect();
     run_line(
         &mut state,
         &format!(
-            "0s direct {} shell+pay-1@chat critical+db-1@chat",
+            "0s direct {} shell+pay-1->chat critical+db-1->chat",
             noise.join(" ")
         ),
         &mut output,
@@ -303,13 +303,13 @@ fn target_is_inhibited_while_its_source_is_active() {
     // notification before `cause` arrives and again at 62s.
     check(
         "
-        0s admit web-1 1 1 effect cause effect-2 both
-        1s admit web-2 1 1 both-2
-        62s admit web-1 1 5 effect-3
+        0s admit web-1 gen=1 seq=1 effect cause effect-2 both
+        1s admit web-2 gen=1 seq=1 both-2
+        62s admit web-1 gen=1 seq=5 effect-3
         62s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 effect cause effect-2 both
+            0s admit web-1 gen=1 seq=1 effect cause effect-2 both
               Accepted { through: Sequence(4) }
               enqueued for hook
               1 effect notified hook
@@ -317,10 +317,10 @@ fn target_is_inhibited_while_its_source_is_active() {
               2 cause notified hook
               3 effect inhibited by 2
               4 both inhibited by 2
-            1s admit web-2 1 1 both-2
+            1s admit web-2 gen=1 seq=1 both-2
               Accepted { through: Sequence(1) }
               1 both inhibited by 2
-            62s admit web-1 1 5 effect-3
+            62s admit web-1 gen=1 seq=5 effect-3
               Accepted { through: Sequence(5) }
               enqueued for hook
               5 effect notified hook
@@ -358,7 +358,7 @@ fn finding_on_additional_resources_is_batched() {
         0s claim 1
         0s delivered 1/1
         1s direct a+web-2 a+web-1 a+web-3
-        2s direct a+web-4^
+        2s direct a+web-4(critical)
         2s claim 3
         2s delivered 3/1
         30s tick
@@ -387,7 +387,7 @@ fn finding_on_additional_resources_is_batched() {
               3 a notified hook
               4 a duplicate of 1, seen 2
               5 a notified hook
-            2s direct a+web-4^
+            2s direct a+web-4(critical)
               Accepted { through: Sequence(6) }
               enqueued for hook
               6 a notified hook
@@ -426,7 +426,7 @@ fn rollout_to_a_thousand_hosts_triggers_three_notifications() {
         // Every second, five more hosts report the same rule.
         for second in 0..200 {
             let alerts: Vec<String> = (0..5)
-                .map(|host| format!("shell+node-{}@{receiver}", second * 5 + host))
+                .map(|host| format!("shell+node-{}->{receiver}", second * 5 + host))
                 .collect();
             let line = format!("{second}s direct {}", alerts.join(" "));
             run_line(&mut state, &line, &mut String::new());
@@ -461,18 +461,18 @@ fn pending_finding_keeps_its_highest_priority() {
     for commands in [
         // The later alert repeats web-2's finding.
         [
-            "0s direct shell+web-1^@chat shell+web-2^@chat",
+            "0s direct shell+web-1(critical)->chat shell+web-2(critical)->chat",
             "10s tick",
-            "700s direct shell+web-2@chat",
+            "700s direct shell+web-2->chat",
             "710s tick",
             "711s silence 1 0 800 hostname=web-1",
         ],
         // The later alert is from web-3, and replaces web-1's silenced alert as the example that
         // the notification shows.
         [
-            "0s direct shell+web-1^@chat shell+web-2^@chat",
+            "0s direct shell+web-1(critical)->chat shell+web-2(critical)->chat",
             "1s silence 1 0 800 hostname=web-1",
-            "2s direct shell+web-3@chat",
+            "2s direct shell+web-3->chat",
             "10s tick",
             "11s tick",
         ],
@@ -501,15 +501,15 @@ fn higher_priority_notifies_again() {
     // first as duplicates and then because the incident is acknowledged.
     check(
         "
-        0s admit web-1 1 1 a@hook b@desk c@chat c^@chat
+        0s admit web-1 gen=1 seq=1 a->hook b->desk c->chat c(critical)->chat
         1s claim 1
-        1s admit web-1 1 5 a^@hook b^@desk a@hook b@desk
-        2s admit web-1 1 9 a^@hook b^@desk
+        1s admit web-1 gen=1 seq=5 a(critical)->hook b(critical)->desk a->hook b->desk
+        2s admit web-1 gen=1 seq=9 a(critical)->hook b(critical)->desk
         3s acknowledge a
-        4s admit web-1 1 11 a a^
+        4s admit web-1 gen=1 seq=11 a a(critical)
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@hook b@desk c@chat c^@chat
+            0s admit web-1 gen=1 seq=1 a->hook b->desk c->chat c(critical)->chat
               Accepted { through: Sequence(4) }
               enqueued for hook
               1 a notified hook
@@ -519,19 +519,19 @@ fn higher_priority_notifies_again() {
               4 c notified chat
             1s claim 1
               granted [1/1]
-            1s admit web-1 1 5 a^@hook b^@desk a@hook b@desk
+            1s admit web-1 gen=1 seq=5 a(critical)->hook b(critical)->desk a->hook b->desk
               Accepted { through: Sequence(8) }
               enqueued for hook
               5 a notified hook
               6 b notified desk
               7 a duplicate of 5, seen 2
               8 b duplicate of 6, seen 2
-            2s admit web-1 1 9 a^@hook b^@desk
+            2s admit web-1 gen=1 seq=9 a(critical)->hook b(critical)->desk
               Accepted { through: Sequence(10) }
               9 a duplicate of 5, seen 3
               10 b duplicate of 6, seen 3
             3s acknowledge a
-            4s admit web-1 1 11 a a^
+            4s admit web-1 gen=1 seq=11 a a(critical)
               Accepted { through: Sequence(12) }
               11 a acknowledged by ada
               12 a acknowledged by ada
@@ -546,34 +546,34 @@ fn second_host_triggers_one_delayed_notification() {
     // 30s delay (at 33s), but web-2 and web-3 don't.
     check(
         "
-        0s admit lab-7 1 1 shell+=lab-7
+        0s admit lab-7 gen=1 seq=1 shell+=lab-7
         1s claim 1
         1s sent 1/1 first
-        2s admit lab-7=other 1 1 shell+=lab-7
-        3s admit web-1 1 1 shell+=web-1
-        4s admit web-2 1 1 shell+=web-2
+        2s admit lab-7=other gen=1 seq=1 shell+=lab-7
+        3s admit web-1 gen=1 seq=1 shell+=web-1
+        4s admit web-2 gen=1 seq=1 shell+=web-2
         33s tick
         34s claim 2
         34s show
         34s sent 2/1 second
-        60s admit web-3 1 1 shell+=web-3
+        60s admit web-3 gen=1 seq=1 shell+=web-3
         400s tick
         ",
         expect![[r#"
-            0s admit lab-7 1 1 shell+=lab-7
+            0s admit lab-7 gen=1 seq=1 shell+=lab-7
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 shell notified hook
             1s claim 1
               granted [1/1]
             1s sent 1/1 first
-            2s admit lab-7=other 1 1 shell+=lab-7
+            2s admit lab-7=other gen=1 seq=1 shell+=lab-7
               Accepted { through: Sequence(1) }
               1 shell duplicate of 1, seen 2
-            3s admit web-1 1 1 shell+=web-1
+            3s admit web-1 gen=1 seq=1 shell+=web-1
               Accepted { through: Sequence(1) }
               1 shell notified hook
-            4s admit web-2 1 1 shell+=web-2
+            4s admit web-2 gen=1 seq=1 shell+=web-2
               Accepted { through: Sequence(1) }
               1 shell duplicate of 1, seen 2
             33s tick
@@ -600,7 +600,7 @@ fn second_host_triggers_one_delayed_notification() {
             delivered 1
             attempts 2
             34s sent 2/1 second
-            60s admit web-3 1 1 shell+=web-3
+            60s admit web-3 gen=1 seq=1 shell+=web-3
               Accepted { through: Sequence(1) }
               1 shell duplicate of 1, seen 3
             400s tick

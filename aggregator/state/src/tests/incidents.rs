@@ -108,7 +108,7 @@ fn pager_alerts(origin: &str, rules: &str) -> String {
     Vec::from_iter(
         rules
             .split(' ')
-            .map(|rule| format!("{origin}/{rule}@pager")),
+            .map(|rule| format!("{origin}/{rule}->pager")),
     )
     .join(" ")
 }
@@ -120,14 +120,14 @@ fn session_is_one_thread_until_a_more_severe_finding() {
             "0s direct {}
             29s tick
             30s tick
-            40s direct ssh/o^@pager
+            40s direct ssh/o(critical)->pager
             40s incidents",
             pager_alerts("ssh", "a b c d e f g h i j k l m n")
         ),
         expect![[r#"
             0s pager #1 message: a on web-1
             30s pager #1 reply: b c d e f g h i j k l m n
-            40s pager #2 message: o^ on web-1
+            40s pager #2 message: o(critical) on web-1
             40s incident ssh: open, 15 findings, 15 alerts
         "#]],
     );
@@ -136,11 +136,11 @@ fn session_is_one_thread_until_a_more_severe_finding() {
 #[test]
 fn decision_does_not_carry_over_to_another_origin() {
     check(
-        "0s direct owner/a@pager
+        "0s direct owner/a->pager
         1s acknowledge owner
-        2s direct owner/a@pager thief/a@pager
+        2s direct owner/a->pager thief/a->pager
         3s resolve owner benign
-        4s direct accomplice/a@pager
+        4s direct accomplice/a->pager
         4s incidents",
         expect![[r#"
             0s pager #1 message: a on web-1
@@ -158,11 +158,11 @@ fn decision_does_not_carry_over_to_another_origin() {
 #[test]
 fn decision_does_not_outlive_its_incident() {
     check(
-        "0s direct s/a@pager t/a@pager
+        "0s direct s/a->pager t/a->pager
         1s resolve s benign
         1s acknowledge t
-        2s direct s/a@pager t/a@pager
-        3602s direct t/a@pager
+        2s direct s/a->pager t/a->pager
+        3602s direct t/a->pager
         3602s incidents",
         expect![[r#"
             0s pager #1 message: a on web-1
@@ -182,12 +182,12 @@ fn decision_does_not_outlive_its_incident() {
 #[test]
 fn integrations_get_each_finding_and_people_get_batched_replies() {
     check(
-        "0s direct s/a@pager,log s/b@pager,log
+        "0s direct s/a->pager,log s/b->pager,log
         30s tick
-        40s direct s/c@pager,log
+        40s direct s/c->pager,log
         329s tick
         330s tick
-        400s direct s/a@pager s/b@pager
+        400s direct s/a->pager s/b->pager
         700s tick",
         expect![[r#"
             0s pager #1 message: a on web-1
@@ -230,12 +230,12 @@ fn multi_host_message_resolves_with_its_last_incident() {
 #[test]
 fn new_host_pages_after_group_is_acknowledged() {
     check(
-        "0s direct s/a+h1@pager s/b+h1^@pager
+        "0s direct s/a+h1->pager s/b+h1(critical)->pager
         1s acknowledge s+h1
-        2s direct s/a+h2@pager",
+        2s direct s/a+h2->pager",
         expect![[r#"
             0s pager #1 message: a+h1 on h1
-            0s pager #2 message: b+h1^ on h1
+            0s pager #2 message: b+h1(critical) on h1
             1s pager #1 acknowledged
             1s pager #2 acknowledged
             2s pager #3 message: a+h2 on h2
@@ -246,7 +246,7 @@ fn new_host_pages_after_group_is_acknowledged() {
 #[test]
 fn resolved_findings_go_only_to_integrations() {
     check(
-        "0s direct s/a+h1@pager,hook s/a+h2@pager,hook
+        "0s direct s/a+h1->pager,hook s/a+h2->pager,hook
         10s resolve s+h2 true_positive
         30s tick",
         expect![[r#"
@@ -261,7 +261,7 @@ fn resolved_findings_go_only_to_integrations() {
 #[test]
 fn waiting_finding_pages_after_its_thread_is_resolved() {
     check(
-        "0s direct s/a+h1@pager s/a+h2@pager
+        "0s direct s/a+h1->pager s/a+h2->pager
         10s resolve s+h1 benign
         30s tick",
         expect![[r#"
@@ -275,13 +275,13 @@ fn waiting_finding_pages_after_its_thread_is_resolved() {
 #[test]
 fn new_finding_reopens_incident_and_pages_if_equally_severe() {
     check(
-        "0s direct s/a@pager
+        "0s direct s/a->pager
         1s acknowledge s
-        400s direct s/a@pager
+        400s direct s/a->pager
         400s incidents
-        401s direct s/n_@pager
+        401s direct s/n(notice)->pager
         401s incidents
-        402s direct s/b@pager
+        402s direct s/b->pager
         431s tick",
         expect![[r#"
             0s pager #1 message: a on web-1
@@ -290,7 +290,7 @@ fn new_finding_reopens_incident_and_pages_if_equally_severe() {
             401s pager #1 open
             401s incident s: open, 2 findings, 3 alerts
             402s pager #2 message: b on web-1
-            431s pager #2 reply: n_ on web-1
+            431s pager #2 reply: n(notice) on web-1
         "#]],
     );
 }
@@ -298,11 +298,11 @@ fn new_finding_reopens_incident_and_pages_if_equally_severe() {
 #[test]
 fn workload_finding_on_another_host_notifies() {
     check(
-        "0s direct s/a+=web-1@pager
-        5s direct s/a+=web-2@pager s/a+=web-2@pager
+        "0s direct s/a+=web-1->pager
+        5s direct s/a+=web-2->pager s/a+=web-2->pager
         35s tick
         36s acknowledge s
-        37s direct s/a+=web-2@pager s/a+=web-3@pager",
+        37s direct s/a+=web-2->pager s/a+=web-3->pager",
         expect![[r#"
             0s pager #1 message: a+=web-1 on web-1
             35s pager #1 reply: a+=web-2 on web-1 on web-2
@@ -316,10 +316,10 @@ fn workload_finding_on_another_host_notifies() {
 #[test]
 fn acknowledged_finding_pages_on_host_that_had_other_findings() {
     check(
-        "0s direct s/a+=web-1@pager s/a+=web-2@pager s/b+=web-3@pager
+        "0s direct s/a+=web-1->pager s/a+=web-2->pager s/b+=web-3->pager
         30s tick
         31s acknowledge s
-        32s direct s/a+=web-3@pager",
+        32s direct s/a+=web-3->pager",
         expect![[r#"
             0s pager #1 message: a+=web-1 on web-1
             30s pager #1 reply: a b
@@ -334,7 +334,7 @@ fn acknowledged_finding_pages_on_host_that_had_other_findings() {
 fn every_new_location_reopens_an_acknowledged_incident() {
     let mut state = State::default();
     for host in 0..100 {
-        let alert = format!("{host}s direct s/a+=web-{host}@pager");
+        let alert = format!("{host}s direct s/a+=web-{host}->pager");
         run_line(&mut state, &alert, &mut String::new());
         let status = |state: &State| latest_incident(state, "s").unwrap().status;
         assert_eq!(status(&state), IncidentStatus::Open, "on web-{host}");
@@ -351,11 +351,11 @@ fn every_new_location_reopens_an_acknowledged_incident() {
 
 #[test]
 fn at_most_16_locations_notify_before_a_decision() {
-    let alerts = (0..100).map(|host| format!("s/a+=web-{host}@pager"));
+    let alerts = (0..100).map(|host| format!("s/a+=web-{host}->pager"));
     let mut state = state_after(&format!("0s direct {}", Vec::from_iter(alerts).join(" ")));
     assert_eq!(state.counters().notified, 16);
 
-    for line in ["1s acknowledge s", "2s direct s/a+=web-100@pager"] {
+    for line in ["1s acknowledge s", "2s direct s/a+=web-100->pager"] {
         run_line(&mut state, line, &mut String::new());
     }
     assert_eq!(state.counters().notified, 17);
@@ -364,12 +364,12 @@ fn at_most_16_locations_notify_before_a_decision() {
 #[test]
 fn reopened_incident_pages_despite_critical_message_for_another_host() {
     check(
-        "0s direct s/a+h1^@pager s/a+h2@pager
+        "0s direct s/a+h1(critical)->pager s/a+h2->pager
         30s tick
         31s acknowledge s+h2
-        32s direct s/b+h2@pager",
+        32s direct s/b+h2->pager",
         expect![[r#"
-            0s pager #1 message: a+h1^ on h1
+            0s pager #1 message: a+h1(critical) on h1
             30s pager #1 reply: a+h2 on h2
             32s pager #2 message: b+h2 on h2
         "#]],
@@ -381,17 +381,17 @@ fn reopened_incident_pages_despite_critical_message_for_another_host() {
 #[test]
 fn finding_pages_if_silence_downgraded_the_pending_message() {
     check(
-        "0s direct s/a+h1@pager
-        1s direct s/a+h2@pager s/n+h1_@pager
+        "0s direct s/a+h1->pager
+        1s direct s/a+h2->pager s/n+h1(notice)->pager
         2s acknowledge s+h1
         31s tick !
         32s silence 1 0 999 hostname=h2 !
-        33s direct s/b+h1@pager !
+        33s direct s/b+h1->pager !
         34s tick",
         expect![[r#"
             0s pager #1 message: a+h1 on h1
             2s pager #1 acknowledged
-            34s pager #2 message: n+h1_ on h1
+            34s pager #2 message: n+h1(notice) on h1
             34s pager #1 open
             34s pager #3 message: b+h1 on h1
         "#]],
@@ -401,7 +401,7 @@ fn finding_pages_if_silence_downgraded_the_pending_message() {
 #[test]
 fn message_reply_and_status_are_delivered_in_order() {
     check(
-        "0s direct s/a@slack s/b@slack !
+        "0s direct s/a->slack s/b->slack !
         1s claim 1 !
         2s timeout 1/1 !
         600s tick !
@@ -418,12 +418,12 @@ fn message_reply_and_status_are_delivered_in_order() {
 #[test]
 fn findings_start_a_new_message_if_the_first_was_canceled_or_rejected() {
     check(
-        "0s direct s/a@pager t/c@pager t/d@pager u/e@pager u/f@pager !
+        "0s direct s/a->pager t/c->pager t/d->pager u/e->pager u/f->pager !
         1s silence 1 0 99 rule=a !
         1s claim 2 3 !
         1s rejected 2/1 !
         25s refused 3/1 !
-        26s direct s/b@pager
+        26s direct s/b->pager
         30s tick
         35s tick",
         expect![[r#"
@@ -441,7 +441,7 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
     let mut state = State::default();
     run_line(
         &mut state,
-        "0s direct s/a@slack s/b@slack",
+        "0s direct s/a->slack s/b->slack",
         &mut String::new(),
     );
     assert_eq!(state.move_pending_to_dead_letters(), 2);
@@ -450,7 +450,7 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
     let mut sent = Vec::new();
     for lines in [
         "1s claim 1; 1s rejected 1/1",
-        "2s direct s/c@slack; 400s tick",
+        "2s direct s/c->slack; 400s tick",
     ] {
         for line in lines.split("; ") {
             run_line(&mut state, line, &mut String::new());
@@ -466,10 +466,10 @@ fn enqueued_reply_becomes_a_message_if_the_first_one_is_rejected() {
 #[test]
 fn message_about_a_notice_is_resolved_with_its_incident() {
     check(
-        "0s direct s/n_@pager s/a@pager
+        "0s direct s/n(notice)->pager s/a->pager
         10s resolve s true_positive",
         expect![[r#"
-            0s pager #1 message: n_ on web-1
+            0s pager #1 message: n(notice) on web-1
             0s pager #2 message: a on web-1
             10s pager #2 resolved
             10s pager #1 resolved
@@ -481,9 +481,9 @@ fn message_about_a_notice_is_resolved_with_its_incident() {
 fn silenced_alerts_and_notices_alone_need_no_decision() {
     check(
         "0s silence 1 0 99 rule=b
-        0s direct s/b@none t/c_@none t/d_@none
+        0s direct s/b->none t/c(notice)->none t/d(notice)->none
         1s incidents
-        2s direct t/e@none t/b@none
+        2s direct t/e->none t/b->none
         2s incidents",
         expect![[r#"
             2s incident t: open, 3 findings, 3 alerts
@@ -531,9 +531,9 @@ fn state_after(script: &str) -> State {
 
 #[test]
 fn decision_does_not_cover_unseen_findings() {
-    let mut state = state_after("0s direct s/a@pager t/a@pager");
+    let mut state = state_after("0s direct s/a->pager t/a->pager");
     let seen = ["s", "t"].map(|origin| latest_incident(&state, origin).unwrap().as_seen());
-    run_line(&mut state, "1s direct s/b@pager", &mut String::new());
+    run_line(&mut state, "1s direct s/b->pager", &mut String::new());
     let statuses = |state: &State| seen.map(|seen| state.incident(seen.id).unwrap().status);
 
     // The resolution is rejected for both incidents.
@@ -562,20 +562,20 @@ fn decision_does_not_cover_unseen_findings() {
 fn only_findings_in_the_thread_count_as_seen() {
     for (later, has_seen_all) in [
         ("1s tick", true),
-        ("1s direct s/n_@none", true),
-        ("1s direct s/b@pager; 31s tick", true),
-        ("1s direct s/b@pager", false),
-        ("1s direct s/b^@pager", false),
-        ("1s direct s/b^@none", false),
-        ("1s direct s/b@none", false),
-        ("1s direct s/a@muted", true),
-        ("1s direct s/a-2@muted", false),
+        ("1s direct s/n(notice)->none", true),
+        ("1s direct s/b->pager; 31s tick", true),
+        ("1s direct s/b->pager", false),
+        ("1s direct s/b(critical)->pager", false),
+        ("1s direct s/b(critical)->none", false),
+        ("1s direct s/b->none", false),
+        ("1s direct s/a->muted", true),
+        ("1s direct s/a-2->muted", false),
     ] {
         let mut first = State::default();
-        run_line(&mut first, "0s direct s/a@pager", &mut String::new());
+        run_line(&mut first, "0s direct s/a->pager", &mut String::new());
         let key = deliver_all(&mut first)[0].message;
 
-        let state = state_after(&format!("0s direct s/a@pager; {later}"));
+        let state = state_after(&format!("0s direct s/a->pager; {later}"));
         let current = latest_incident(&state, "s").unwrap().as_seen();
         let seen = state.incidents_in_message("pager", key);
         assert_eq!(
@@ -588,7 +588,7 @@ fn only_findings_in_the_thread_count_as_seen() {
 
 #[test]
 fn resolution_is_logged_and_audited() {
-    let state = state_after("0s direct s/a@pager; 5s resolve s true_positive");
+    let state = state_after("0s direct s/a->pager; 5s resolve s true_positive");
     let incident = latest_incident(&state, "s").unwrap();
 
     let resolved = IncidentEvent::Decided {
@@ -617,7 +617,7 @@ fn resolution_is_logged_and_audited() {
 fn incident_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
     let mut state = State::default();
     let mut add = |at: u64| {
-        state.apply(command(UnixMillis(at), "direct", &["s/a@none"]));
+        state.apply(command(UnixMillis(at), "direct", &["s/a->none"]));
         state.incidents().count()
     };
 
@@ -631,7 +631,8 @@ fn incident_ends_an_hour_after_its_last_alert_or_a_day_after_its_first() {
 
 #[test]
 fn only_resolved_incidents_are_removed_after_90_days() {
-    let mut state = state_after("0s direct open/a closed/a notice/n_; 0s resolve closed benign");
+    let mut state =
+        state_after("0s direct open/a closed/a notice/n(notice); 0s resolve closed benign");
     let mut remaining_after = |days: u64| {
         run_line(
             &mut state,
@@ -659,14 +660,18 @@ fn confirmed_incident_is_kept() {
 
 #[test]
 fn reused_alert_id_does_not_join_a_resolved_incident() {
-    let mut state = state_after("0s admit web-1 1 1 s/a; 1s resolve s benign");
+    let mut state = state_after("0s admit web-1 gen=1 seq=1 s/a; 1s resolve s benign");
 
     // Evict the first generation so that its sequence numbers start over.
     for generation in 0..crate::fleet::producers::LANES_PER_SPOOL_MAX {
-        let line = format!("2s admit web-1 {} 1 bad", generation + 2);
+        let line = format!("2s admit web-1 gen={} seq=1 bad", generation + 2);
         run_line(&mut state, &line, &mut String::new());
     }
-    run_line(&mut state, "3s admit web-1 1 1 t/a", &mut String::new());
+    run_line(
+        &mut state,
+        "3s admit web-1 gen=1 seq=1 t/a",
+        &mut String::new(),
+    );
 
     let statuses = ["s", "t"].map(|origin| latest_incident(&state, origin).unwrap().status);
     assert_eq!(statuses, [IncidentStatus::Resolved, IncidentStatus::Open]);
@@ -674,7 +679,8 @@ fn reused_alert_id_does_not_join_a_resolved_incident() {
 
 #[test]
 fn reply_inherits_thread_priority() {
-    let mut state = state_after("0s direct s/a^@pager s/b_@pager s/c_@pager");
+    let mut state =
+        state_after("0s direct s/a(critical)->pager s/b(notice)->pager s/c(notice)->pager");
     run_line(&mut state, "30s tick", &mut String::new());
 
     let Content::Group(reply) = deliver_all(&mut state).remove(0).content else {

@@ -53,9 +53,9 @@ const CLAIM_TIMEOUT_MS: u64 = 8_000;
 ///
 /// Each line of the script is a time in seconds followed by a command:
 ///
-/// - `admit NODE GENERATION FIRST ITEM...` submits a batch starting at sequence `FIRST`, and
+/// - `admit NODE gen=GENERATION seq=FIRST ITEM...` submits a batch from a spool, and
 ///   `direct ITEM...` submits one without a spool. An item is an [`alert`] with an optional
-///   `@RECEIVER,...` suffix, `skip:COUNT` for dropped alerts, or `bad` for an invalid alert.
+///   `->RECEIVER,...` suffix, `skip:COUNT` for dropped alerts, or `bad` for an invalid alert.
 /// - `claim ID...` starts delivery attempts. Notifications are numbered from 1.
 /// - `delivered`, `failed`, `timeout`, `refused` (a retryable rejection) and `rejected` (a
 ///   permanent rejection) complete the attempt `ID/ATTEMPT`.
@@ -405,7 +405,7 @@ fn admit(received_at: UnixMillis, batches: Vec<Batch>) -> Command {
 
 fn batch(words: &[&str]) -> Batch {
     let [node, generation, first, rest @ ..] = words else {
-        panic!("admit NODE GENERATION FIRST ITEM...")
+        panic!("admit NODE gen=GENERATION seq=FIRST ITEM...")
     };
     // `web-1=a` is agent `web-1` with spool `a`. For a plain `web-1`, the spool is named after the
     // agent.
@@ -415,9 +415,9 @@ fn batch(words: &[&str]) -> Batch {
     let numbering = Numbering::Spool {
         node: node.into(),
         spool: SpoolId(id),
-        generation: Generation(generation.parse().unwrap()),
+        generation: Generation(generation.trim_start_matches("gen=").parse().unwrap()),
         lane: Lane::Important,
-        first: Sequence(first.parse().unwrap()),
+        first: Sequence(first.trim_start_matches("seq=").parse().unwrap()),
         previous_time_nanos: None,
     };
     Batch {
@@ -441,16 +441,16 @@ fn item(word: &str) -> Item {
             reason: "alert names no rule".into(),
         },
         None => {
-            let (rule, receivers) = word.split_once('@').unwrap_or((word, "hook"));
+            let (rule, receivers) = word.split_once("->").unwrap_or((word, "hook"));
             Item::Alert(alert(rule, receivers))
         }
     }
 }
 
-/// Builds an alert from the notation `[ORIGIN/]RULE[-NUMBER][+HOST][^|_]`.
+/// Builds an alert from the notation `[ORIGIN/]RULE[-NUMBER][+HOST][(PRIORITY)]`.
 ///
-/// * Each `NUMBER` is a separate finding. A trailing `^` makes the alert critical, and a trailing
-///   `_` makes it a notice. The host defaults to `web-1` and is also the sender.
+/// * Each `NUMBER` is a separate finding. `PRIORITY` is `critical` or `notice`, and defaults to a
+///   warning. The host defaults to `web-1` and is also the sender.
 /// * The origin is named `ORIGIN`, or `ORIGIN+HOST` if a host is given. `ORIGIN` defaults to the
 ///   finding's name, which gives each finding its own incident.
 /// * `+=HOST` leaves the host out of the origin and finding, as with workload replicas.
@@ -460,7 +460,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
     let (origin, rule) = notation
         .split_once('/')
         .map_or((None, notation), |(origin, rule)| (Some(origin), rule));
-    let finding = rule.trim_end_matches(['^', '_']);
+    let finding = rule.split('(').next().unwrap();
     let (activity, host) = finding.split_once('+').unwrap_or((finding, ""));
     let origin = origin.unwrap_or(activity);
 
@@ -478,9 +478,9 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
     let alert = Alert {
         time: Timestamp(0),
         rule: rule.into(),
-        priority: if rule.starts_with("critical") || rule.ends_with('^') {
+        priority: if rule.starts_with("critical") || rule.ends_with("(critical)") {
             Priority::Critical
-        } else if rule.ends_with('_') {
+        } else if rule.ends_with("(notice)") {
             Priority::Notice
         } else {
             Priority::Warning

@@ -9,12 +9,12 @@ fn lists_notifications_and_attempts_for_an_alert() {
     // Finding `a` triggers notification 1 to `hook`, which succeeds on the second attempt, and
     // notification 2 to `mail`, which stays pending. `b` triggers notification 3. At 400s, `a`
     // recurs and triggers notification 4 to `hook`.
-    let script = "0s direct a@hook,mail b
+    let script = "0s direct a->hook,mail b
         1s claim 1
         2s failed 1/1
         20s claim 1
         21s delivered 1/2
-        400s direct a@hook,mail";
+        400s direct a->hook,mail";
     script
         .lines()
         .for_each(|line| run_line(&mut state, line.trim(), &mut String::new()));
@@ -58,7 +58,7 @@ fn lists_notifications_and_attempts_for_an_alert() {
 fn notification_is_undelivered_until_accepted() {
     let mut state = State::default();
     let lines = [
-        "0s admit web-1 1 1 a",
+        "0s admit web-1 gen=1 seq=1 a",
         "1s claim 1",
         "2s rejected 1/1",
         "3s resend 1",

@@ -11,33 +11,33 @@ use super::*;
 fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
     check(
         "
-        0s admit web-1 1 1 a
+        0s admit web-1 gen=1 seq=1 a
         1s claim 1
         1s failed 1/1
-        301s admit web-1 1 2 a a
-        602s admit web-1 1 4 a
+        301s admit web-1 gen=1 seq=2 a a
+        602s admit web-1 gen=1 seq=4 a
         602s show
         603s claim 1
         603s timeout 1/2
-        903s admit web-1 1 5 a
+        903s admit web-1 gen=1 seq=5 a
         903s show
         904s claim 1
         904s delivered 1/3
         904s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a
+            0s admit web-1 gen=1 seq=1 a
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 a notified hook
             1s claim 1
               granted [1/1]
             1s failed 1/1
-            301s admit web-1 1 2 a a
+            301s admit web-1 gen=1 seq=2 a a
               Accepted { through: Sequence(3) }
               2 a notified hook
               3 a duplicate of 2, seen 2
-            602s admit web-1 1 4 a
+            602s admit web-1 gen=1 seq=4 a
               Accepted { through: Sequence(4) }
               4 a notified hook
             cluster - at 602.000s
@@ -60,7 +60,7 @@ fn one_notification_per_finding_is_pending_while_a_receiver_is_down() {
             603s claim 1
               granted [1/2]
             603s timeout 1/2
-            903s admit web-1 1 5 a
+            903s admit web-1 gen=1 seq=5 a
               Accepted { through: Sequence(5) }
               5 a notified hook
             cluster - at 903.000s
@@ -113,7 +113,7 @@ fn manual_retry_skips_backoff_and_delivery_is_counted() {
     // The first attempt fails, and the manual retry makes the notification due immediately.
     // Retrying `pager` is rejected because it has nothing pending.
     for line in [
-        "0s admit web-1 1 1 a",
+        "0s admit web-1 gen=1 seq=1 a",
         "1s claim 1",
         "1s failed 1/1",
         "2s retry hook",
@@ -149,7 +149,7 @@ fn manual_retry_skips_backoff_and_delivery_is_counted() {
 fn dead_letters_can_be_resent() {
     check(
         "
-        0s admit web-1 1 1 a b
+        0s admit web-1 gen=1 seq=1 a b
         1s claim 1 2
         2s rejected 1/1
         3s fail-claim 2/1
@@ -161,7 +161,7 @@ fn dead_letters_can_be_resent() {
         7s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a b
+            0s admit web-1 gen=1 seq=1 a b
               Accepted { through: Sequence(2) }
               enqueued for hook
               1 a notified hook
@@ -303,7 +303,7 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
         // a summary for its rate-limited fourth finding.
         run_line(
             &mut state,
-            "0s direct a b@chat s-1 s-2 s-3 s-4",
+            "0s direct a b->chat s-1 s-2 s-3 s-4",
             &mut output,
         );
         if is_restore {

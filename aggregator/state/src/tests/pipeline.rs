@@ -11,13 +11,13 @@ fn retransmitted_alerts_are_counted_once() {
     // The second batch repeats all three alerts, and the third repeats `c`.
     check(
         "
-        1s admit web-1 1 1 a b c
-        2s admit web-1 1 1 a b c
-        3s admit web-1 1 3 c d
+        1s admit web-1 gen=1 seq=1 a b c
+        2s admit web-1 gen=1 seq=1 a b c
+        3s admit web-1 gen=1 seq=3 c d
         3s show
         ",
         expect![[r#"
-            1s admit web-1 1 1 a b c
+            1s admit web-1 gen=1 seq=1 a b c
               Accepted { through: Sequence(3) }
               enqueued for hook
               1 a notified hook
@@ -25,9 +25,9 @@ fn retransmitted_alerts_are_counted_once() {
               2 b notified hook
               enqueued for hook
               3 c notified hook
-            2s admit web-1 1 1 a b c
+            2s admit web-1 gen=1 seq=1 a b c
               Accepted { through: Sequence(3) }
-            3s admit web-1 1 3 c d
+            3s admit web-1 gen=1 seq=3 c d
               Accepted { through: Sequence(4) }
               enqueued for hook
               4 d notified hook
@@ -56,23 +56,23 @@ fn retransmitted_alerts_are_counted_once() {
 fn gap_is_rejected_with_the_expected_sequence() {
     check(
         "
-        1s admit web-1 1 1 a
-        2s admit web-1 1 3 c
-        3s admit web-1 2 1 d
-        3s admit web-2 1 5 e
+        1s admit web-1 gen=1 seq=1 a
+        2s admit web-1 gen=1 seq=3 c
+        3s admit web-1 gen=2 seq=1 d
+        3s admit web-2 gen=1 seq=5 e
         ",
         expect![[r#"
-            1s admit web-1 1 1 a
+            1s admit web-1 gen=1 seq=1 a
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 a notified hook
-            2s admit web-1 1 3 c
+            2s admit web-1 gen=1 seq=3 c
               Gap { expected: Sequence(2) }
-            3s admit web-1 2 1 d
+            3s admit web-1 gen=2 seq=1 d
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 d notified hook
-            3s admit web-2 1 5 e
+            3s admit web-2 gen=1 seq=5 e
               Gap { expected: Sequence(1) }
         "#]],
     );
@@ -84,27 +84,27 @@ fn spool_ownership_is_permanent() {
     // A real agent would then pick a new spool ID.
     check(
         "
-        1s admit web-1=a 1 1 x
-        2s admit web-2=a 1 1 y
-        3s admit web-2=a 1 2 y
-        5s admit web-2=a 2 1 y
-        90000s admit web-2=a 1 2 y
-        90001s admit web-1=a 1 2 z
+        1s admit web-1=a gen=1 seq=1 x
+        2s admit web-2=a gen=1 seq=1 y
+        3s admit web-2=a gen=1 seq=2 y
+        5s admit web-2=a gen=2 seq=1 y
+        90000s admit web-2=a gen=1 seq=2 y
+        90001s admit web-1=a gen=1 seq=2 z
         ",
         expect![[r#"
-            1s admit web-1=a 1 1 x
+            1s admit web-1=a gen=1 seq=1 x
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 x notified hook
-            2s admit web-2=a 1 1 y
+            2s admit web-2=a gen=1 seq=1 y
               Conflict
-            3s admit web-2=a 1 2 y
+            3s admit web-2=a gen=1 seq=2 y
               Conflict
-            5s admit web-2=a 2 1 y
+            5s admit web-2=a gen=2 seq=1 y
               Conflict
-            90000s admit web-2=a 1 2 y
+            90000s admit web-2=a gen=1 seq=2 y
               Conflict
-            90001s admit web-1=a 1 2 z
+            90001s admit web-1=a gen=1 seq=2 z
               Accepted { through: Sequence(2) }
               enqueued for hook
               2 z notified hook
@@ -118,23 +118,23 @@ fn dropped_alerts_are_counted_once_when_an_ack_is_lost() {
     // has 1 and 2, so it counts three drops, even after the batch is retransmitted.
     check(
         "
-        1s admit web-1 1 1 a b
-        2s admit web-1 1 1 skip:5 bad c
-        3s admit web-1 1 1 skip:5 bad c
+        1s admit web-1 gen=1 seq=1 a b
+        2s admit web-1 gen=1 seq=1 skip:5 bad c
+        3s admit web-1 gen=1 seq=1 skip:5 bad c
         3s show
         ",
         expect![[r#"
-            1s admit web-1 1 1 a b
+            1s admit web-1 gen=1 seq=1 a b
               Accepted { through: Sequence(2) }
               enqueued for hook
               1 a notified hook
               enqueued for hook
               2 b notified hook
-            2s admit web-1 1 1 skip:5 bad c
+            2s admit web-1 gen=1 seq=1 skip:5 bad c
               Accepted { through: Sequence(7) }
               enqueued for hook
               7 c notified hook
-            3s admit web-1 1 1 skip:5 bad c
+            3s admit web-1 gen=1 seq=1 skip:5 bad c
               Accepted { through: Sequence(7) }
             cluster - at 3.000s
             producer 7765622d310000000000000000000000/1/1 web-1 through 7
@@ -163,24 +163,24 @@ fn duplicates_within_the_window_are_only_counted() {
     // The one at 300s isn't, so it's sent once the pending notification completes.
     check(
         "
-        0s admit web-1 1 1 shell
-        10s admit web-2 1 1 shell
-        299s admit web-1 1 2 shell
-        300s admit web-1 1 3 shell
+        0s admit web-1 gen=1 seq=1 shell
+        10s admit web-2 gen=1 seq=1 shell
+        299s admit web-1 gen=1 seq=2 shell
+        300s admit web-1 gen=1 seq=3 shell
         300s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 shell
+            0s admit web-1 gen=1 seq=1 shell
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 shell notified hook
-            10s admit web-2 1 1 shell
+            10s admit web-2 gen=1 seq=1 shell
               Accepted { through: Sequence(1) }
               1 shell duplicate of 1, seen 2
-            299s admit web-1 1 2 shell
+            299s admit web-1 gen=1 seq=2 shell
               Accepted { through: Sequence(2) }
               2 shell duplicate of 1, seen 3
-            300s admit web-1 1 3 shell
+            300s admit web-1 gen=1 seq=3 shell
               Accepted { through: Sequence(3) }
               3 shell notified hook
             cluster - at 300.000s
@@ -207,14 +207,14 @@ fn rule_above_its_rate_limit_gets_a_summary() {
     // summary, which is enqueued as notification 4 after 60s.
     check(
         "
-        0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
+        0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4 burst-5
         0s show
         59s tick
         60s tick
         60s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
+            0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4 burst-5
               Accepted { through: Sequence(5) }
               enqueued for hook
               1 burst notified hook
@@ -276,16 +276,16 @@ fn next_summary_waits_for_a_pending_one() {
     // two alerts, isn't enqueued until the first is delivered.
     check(
         "
-        0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
+        0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4
         60s tick
-        61s admit web-1 1 5 burst-5 burst-6 burst-7 burst-8 burst-9
+        61s admit web-1 gen=1 seq=5 burst-5 burst-6 burst-7 burst-8 burst-9
         121s tick
         121s show
         122s claim 4
         122s delivered 4/1
         ",
         expect![[r#"
-            0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4
+            0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4
               Accepted { through: Sequence(4) }
               enqueued for hook
               1 burst notified hook
@@ -296,7 +296,7 @@ fn next_summary_waits_for_a_pending_one() {
               4 burst rate limited
             60s tick
               enqueued for hook
-            61s admit web-1 1 5 burst-5 burst-6 burst-7 burst-8 burst-9
+            61s admit web-1 gen=1 seq=5 burst-5 burst-6 burst-7 burst-8 burst-9
               Accepted { through: Sequence(9) }
               enqueued for hook
               5 burst notified hook
@@ -374,11 +374,11 @@ fn alert_without_receiver_is_counted() {
     // No route matches `a`, and a time interval mutes `c`. Only `b` triggers notifications.
     check(
         "
-        0s admit web-1 1 1 a@none b@hook,mail c@muted
+        0s admit web-1 gen=1 seq=1 a->none b->hook,mail c->muted
         0s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@none b@hook,mail c@muted
+            0s admit web-1 gen=1 seq=1 a->none b->hook,mail c->muted
               Accepted { through: Sequence(3) }
               1 a no route
               enqueued for hook
@@ -452,7 +452,7 @@ fn notification_is_kept_until_its_result_is_recorded() {
     // and notification 3 is permanently rejected, which empties the outbox.
     check(
         "
-        0s admit web-1 1 1 a b c
+        0s admit web-1 gen=1 seq=1 a b c
         1s claim 1 2
         2s claim 1
         2s delivered 1/1
@@ -464,7 +464,7 @@ fn notification_is_kept_until_its_result_is_recorded() {
         13s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a b c
+            0s admit web-1 gen=1 seq=1 a b c
               Accepted { through: Sequence(3) }
               enqueued for hook
               1 a notified hook
@@ -529,7 +529,7 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
     // commands for the first are counted as stale.
     check(
         "
-        0s admit web-1 1 1 a
+        0s admit web-1 gen=1 seq=1 a
         1s claim 1
         10s expire-claim 1/1
         10s show
@@ -540,7 +540,7 @@ fn retry_after_a_leader_failure_is_a_possible_duplicate() {
         12s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a
+            0s admit web-1 gen=1 seq=1 a
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 a notified hook
@@ -621,14 +621,14 @@ fn late_delivery_result_prevents_a_duplicate() {
     // accepted.
     check(
         "
-        0s admit web-1 1 1 a
+        0s admit web-1 gen=1 seq=1 a
         1s claim 1
         10s expire-claim 1/1
         11s delivered 1/1
         11s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a
+            0s admit web-1 gen=1 seq=1 a
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 a notified hook
@@ -726,7 +726,7 @@ fn least_recently_used_lane_is_evicted() {
     for generation in 1..=lanes {
         run_line(
             &mut state,
-            &format!("{generation}s admit web-1 {generation} 1 bad"),
+            &format!("{generation}s admit web-1 gen={generation} seq=1 bad"),
             &mut output,
         );
     }
@@ -735,12 +735,12 @@ fn least_recently_used_lane_is_evicted() {
     // Touch generation 1 so that the next new generation evicts generation 2.
     run_line(
         &mut state,
-        &format!("{}s admit web-1 1 2 bad", lanes + 1),
+        &format!("{}s admit web-1 gen=1 seq=2 bad", lanes + 1),
         &mut output,
     );
     run_line(
         &mut state,
-        &format!("{}s admit web-1 {} 1 bad", lanes + 2, lanes + 1),
+        &format!("{}s admit web-1 gen={} seq=1 bad", lanes + 2, lanes + 1),
         &mut output,
     );
     assert_eq!(state.counters().producers_expired, 1);
@@ -754,12 +754,12 @@ fn least_recently_used_lane_is_evicted() {
     output.clear();
     run_line(
         &mut state,
-        &format!("{}s admit web-1 1 3 bad", lanes + 2),
+        &format!("{}s admit web-1 gen=1 seq=3 bad", lanes + 2),
         &mut output,
     );
     run_line(
         &mut state,
-        &format!("{}s admit web-1 2 2 bad", lanes + 2),
+        &format!("{}s admit web-1 gen=2 seq=2 bad", lanes + 2),
         &mut output,
     );
     assert!(
@@ -780,7 +780,7 @@ fn new_agent_is_rejected_at_the_spool_limit() {
     assert_eq!(state.counters().producers_rejected, 0);
 
     let mut output = String::new();
-    run_line(&mut state, "2s admit more 1 1 bad", &mut output);
+    run_line(&mut state, "2s admit more gen=1 seq=1 bad", &mut output);
     assert!(output.ends_with("Full\n"), "{output}");
     assert_eq!(state.counters().producers_rejected, 1);
 }
@@ -792,31 +792,47 @@ fn spools_per_agent_are_limited() {
     for spool in 1..=crate::fleet::producers::SPOOLS_PER_OWNER_MAX {
         run_line(
             &mut state,
-            &format!("1s admit web-1=s{spool} 1 1 bad"),
+            &format!("1s admit web-1=s{spool} gen=1 seq=1 bad"),
             &mut output,
         );
     }
 
     // A new spool replaces the least recently used one, so an agent that restarts often isn't
     // locked out. Other agents are unaffected.
-    run_line(&mut state, "2s admit web-1=s1 1 2 bad", &mut output);
-    run_line(&mut state, "3s admit web-1=more 1 1 bad", &mut output);
-    run_line(&mut state, "3s admit web-2=own 1 1 bad", &mut output);
+    run_line(&mut state, "2s admit web-1=s1 gen=1 seq=2 bad", &mut output);
+    run_line(
+        &mut state,
+        "3s admit web-1=more gen=1 seq=1 bad",
+        &mut output,
+    );
+    run_line(
+        &mut state,
+        "3s admit web-2=own gen=1 seq=1 bad",
+        &mut output,
+    );
     assert!(!output.contains("Full"), "{output}");
     let limit = crate::fleet::producers::SPOOLS_PER_OWNER_MAX;
     assert_eq!(state.spool_count(), limit + 1);
 
     // After 30 days without alerts, a spool expires.
     let mut state = snapshot_round_trip(&state);
-    run_line(&mut state, "86000s admit web-1=s1 1 3 bad", &mut output);
+    run_line(
+        &mut state,
+        "86000s admit web-1=s1 gen=1 seq=3 bad",
+        &mut output,
+    );
     assert!(
         output.ends_with("Accepted { through: Sequence(3) }\n"),
         "{output}"
     );
-    run_line(&mut state, "86000s admit web-2=own 1 2 bad", &mut output);
     run_line(
         &mut state,
-        "2600000s admit web-1=again 1 1 bad",
+        "86000s admit web-2=own gen=1 seq=2 bad",
+        &mut output,
+    );
+    run_line(
+        &mut state,
+        "2600000s admit web-1=again gen=1 seq=1 bad",
         &mut output,
     );
     assert_eq!(state.spool_count(), 3);
@@ -865,24 +881,24 @@ fn duplicate_notifies_new_receivers() {
     // plain duplicate. At 3s, `b` reaches the pager even though its first alert had no receiver.
     check(
         "
-        0s admit web-1 1 1 a@desk
-        1s admit db-7 1 1 a@pager,desk
-        2s admit db-8 1 1 a@pager
-        3s admit web-2 1 1 b@none b@pager
+        0s admit web-1 gen=1 seq=1 a->desk
+        1s admit db-7 gen=1 seq=1 a->pager,desk
+        2s admit db-8 gen=1 seq=1 a->pager
+        3s admit web-2 gen=1 seq=1 b->none b->pager
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@desk
+            0s admit web-1 gen=1 seq=1 a->desk
               Accepted { through: Sequence(1) }
               enqueued for desk
               1 a notified desk
-            1s admit db-7 1 1 a@pager,desk
+            1s admit db-7 gen=1 seq=1 a->pager,desk
               Accepted { through: Sequence(1) }
               enqueued for pager
               1 a notified pager
-            2s admit db-8 1 1 a@pager
+            2s admit db-8 gen=1 seq=1 a->pager
               Accepted { through: Sequence(1) }
               1 a duplicate of 1, seen 2
-            3s admit web-2 1 1 b@none b@pager
+            3s admit web-2 gen=1 seq=1 b->none b->pager
               Accepted { through: Sequence(2) }
               1 b no route
               enqueued for pager

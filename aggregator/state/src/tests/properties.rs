@@ -63,14 +63,20 @@ fn finding_name(number: u8) -> String {
 /// Generates random steps, each preceded by a delay in milliseconds. See [`super::check`] for the
 /// notation.
 fn steps() -> impl Strategy<Value = Vec<(u64, Step)>> {
-    let suffixes = prop::sample::select(vec!["", "^", "+web-2", "+web-2^", "+db-7"]);
+    let suffixes = prop::sample::select(vec![
+        "",
+        "(critical)",
+        "+web-2",
+        "+web-2(critical)",
+        "+db-7",
+    ]);
 
     // Most batch items are ordinary alerts. The rest exercise inhibition, dropped alerts and
     // invalid alerts.
     let word = prop_oneof![
         8 => (0_u8..12, suffixes, prop::sample::select(vec!["hook", "hook,mail", "chat", "mail,desk", "chat,desk", "pager", "none"]))
-            .prop_map(|(rule, suffix, receivers)| format!("{}{suffix}@{receivers}", finding_name(rule))),
-        1 => prop::sample::select(vec!["cause", "effect@chat", "both@mail"]).prop_map(str::to_owned),
+            .prop_map(|(rule, suffix, receivers)| format!("{}{suffix}->{receivers}", finding_name(rule))),
+        1 => prop::sample::select(vec!["cause", "effect->chat", "both->mail"]).prop_map(str::to_owned),
         1 => (1_u64..9).prop_map(|count| format!("skip:{count}")),
         1 => Just("bad".to_owned()),
     ];
@@ -245,7 +251,7 @@ proptest! {
     /// An alert has the predicted outcome, and its receivers are notified at the predicted time and
     /// no earlier.
     #[test]
-    fn predictions_match_outcomes(steps in steps(), rule in 0_u8..12, end in "[+^]?", receivers in "(hook|chat|desk|pager)(,mail)?") {
+    fn predictions_match_outcomes(steps in steps(), rule in 0_u8..12, end in r"(\+|\(critical\))?", receivers in "(hook|chat|desk|pager)(,mail)?") {
         // Predict the outcome of one more alert in a random state, and then admit it.
         let mut state = State::default();
         commands(&steps).0.into_iter().for_each(|command| drop(state.apply(command)));

@@ -12,7 +12,7 @@ fn flood(
     receivers: &str,
     customize: impl Fn(&mut StoredAlert, u128),
 ) {
-    let template = alert("flood/noise+lab-7^", receivers);
+    let template = alert("flood/noise+lab-7(critical)", receivers);
     let first = u128::from(state.counters().accepted);
 
     for batch_start in (first..first + count).step_by(1_000) {
@@ -75,7 +75,7 @@ fn overflow_incident(state: &State) -> &Arc<Incident> {
 fn million_findings_do_not_affect_other_senders() {
     let mut state = State::default();
     for line in [
-        "0s direct open/a+db-1^@pager taken/a+db-1@pager known/a+db-1@pager",
+        "0s direct open/a+db-1(critical)->pager taken/a+db-1->pager known/a+db-1->pager",
         "1s acknowledge taken+db-1",
         "1s resolve known+db-1 benign",
     ] {
@@ -117,7 +117,7 @@ fn million_findings_do_not_affect_other_senders() {
     deliver_all(&mut state);
     run_line(
         &mut state,
-        "30s direct new/noise+db-1^@pager",
+        "30s direct new/noise+db-1(critical)->pager",
         &mut String::new(),
     );
     run_line(
@@ -153,7 +153,7 @@ fn excess_findings_collapse_without_masking_other_rules() {
     );
     run_line(
         &mut state,
-        "5s direct flood/theft+lab-7^@inbox",
+        "5s direct flood/theft+lab-7(critical)->inbox",
         &mut String::new(),
     );
 
@@ -189,7 +189,7 @@ fn quota_pressure_expires_least_severe_incidents_after_a_day() {
     let mut state = State::default();
     run_line(
         &mut state,
-        "0s direct mild/a+lab-7@slack other/a+db-1@slack",
+        "0s direct mild/a+lab-7->slack other/a+db-1->slack",
         &mut String::new(),
     );
     deliver_all(&mut state);
@@ -279,7 +279,7 @@ fn delivery_quota_is_per_sender_and_receiver() {
     // receivers.
     run_line(
         &mut state,
-        "1s direct a+db-1@down a+lab-7@hook",
+        "1s direct a+db-1->down a+lab-7->hook",
         &mut String::new(),
     );
     assert_eq!(state.counters().routed_notified, 66);
@@ -352,7 +352,7 @@ fn quota_pressure_spares_shared_incidents_and_messages() {
     // shares both with db-1.
     let mut state = State::default();
     for line in [
-        "0s direct shop/a+=lab-7@pager shop/a+=db-1@pager job/a+lab-7@pager job/a+db-1@pager",
+        "0s direct shop/a+=lab-7->pager shop/a+=db-1->pager job/a+lab-7->pager job/a+db-1->pager",
         "30s tick",
     ] {
         run_line(&mut state, line, &mut String::new());

@@ -140,7 +140,7 @@ fn deliver_notices(state: &mut State) -> [Vec<Notification>; 3] {
 
 fn paused_incident() -> (State, StoredAlert) {
     let mut state = State::default();
-    let attack = alert("a/miner^", "slack,pager,inbox");
+    let attack = alert("a/miner(critical)", "slack,pager,inbox");
     admit_alert(&mut state, attack.clone());
     admit_record(&mut state, &attack, "web-1", &pause(1, Outcome::Applied));
     assert!(deliver_notices(&mut state).iter().all(Vec::is_empty));

@@ -12,25 +12,25 @@ fn silence_counts_its_alerts_and_expires() {
     check(
         "
         0s silence 1 0 60 rule=a
-        1s admit web-1 1 1 a b a
+        1s admit web-1 gen=1 seq=1 a b a
         2s silence 2 30 90 rule=b
-        31s admit web-1 1 4 b-2
-        60s admit web-1 1 5 a
+        31s admit web-1 gen=1 seq=4 b-2
+        60s admit web-1 gen=1 seq=5 a
         61s show
         ",
         expect![[r#"
             0s silence 1 0 60 rule=a
-            1s admit web-1 1 1 a b a
+            1s admit web-1 gen=1 seq=1 a b a
               Accepted { through: Sequence(3) }
               1 a silenced by 1
               enqueued for hook
               2 b notified hook
               3 a silenced by 1
             2s silence 2 30 90 rule=b
-            31s admit web-1 1 4 b-2
+            31s admit web-1 gen=1 seq=4 b-2
               Accepted { through: Sequence(4) }
               4 b silenced by 2
-            60s admit web-1 1 5 a
+            60s admit web-1 gen=1 seq=5 a
               Accepted { through: Sequence(5) }
               enqueued for hook
               5 a notified hook
@@ -60,7 +60,7 @@ fn silence_counts_its_alerts_and_expires() {
 fn silence_cancels_pending_but_not_in_flight_notifications() {
     check(
         "
-        0s admit web-1 1 1 a a-2 b
+        0s admit web-1 gen=1 seq=1 a a-2 b
         1s claim 1
         2s silence 1 0 60 rule=a
         3s failed 1/1
@@ -68,7 +68,7 @@ fn silence_cancels_pending_but_not_in_flight_notifications() {
         14s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 a a-2 b
+            0s admit web-1 gen=1 seq=1 a a-2 b
               Accepted { through: Sequence(3) }
               enqueued for hook
               1 a notified hook
@@ -111,7 +111,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
     check(
         "
         0s silence 1 10 60 rule=a
-        1s admit web-1 1 1 a
+        1s admit web-1 gen=1 seq=1 a
         9s tick
         9s show
         10s tick
@@ -119,7 +119,7 @@ fn future_silence_cancels_notifications_when_it_starts() {
         ",
         expect![[r#"
             0s silence 1 10 60 rule=a
-            1s admit web-1 1 1 a
+            1s admit web-1 gen=1 seq=1 a
               Accepted { through: Sequence(1) }
               enqueued for hook
               1 a notified hook
@@ -158,14 +158,14 @@ fn future_silence_cancels_notifications_when_it_starts() {
 fn silence_cancels_rate_limit_summaries_of_its_rule() {
     check(
         "
-        0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
+        0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4 burst-5
         1s claim 1 2 3
         2s silence 1 0 600 rule=burst hostname=~web-.*
         60s tick
         61s show
         ",
         expect![[r#"
-            0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5
+            0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4 burst-5
               Accepted { through: Sequence(5) }
               enqueued for hook
               1 burst notified hook
@@ -292,13 +292,13 @@ fn silences_are_limited_and_expired_ones_are_removed() {
 fn canceled_findings_notify_after_the_silence() {
     check(
         "
-        0s admit web-1 1 1 a@hook,pager b@chat c@desk
+        0s admit web-1 gen=1 seq=1 a->hook,pager b->chat c->desk
         1s claim 2
         2s silence 1 0 20 hostname=web-1
-        21s admit web-1 1 4 a@hook,pager b@chat c@desk
+        21s admit web-1 gen=1 seq=4 a->hook,pager b->chat c->desk
         ",
         expect![[r#"
-            0s admit web-1 1 1 a@hook,pager b@chat c@desk
+            0s admit web-1 gen=1 seq=1 a->hook,pager b->chat c->desk
               Accepted { through: Sequence(3) }
               enqueued for hook
               enqueued for pager
@@ -309,7 +309,7 @@ fn canceled_findings_notify_after_the_silence() {
             1s claim 2
               granted [2/1]
             2s silence 1 0 20 hostname=web-1
-            21s admit web-1 1 4 a@hook,pager b@chat c@desk
+            21s admit web-1 gen=1 seq=4 a->hook,pager b->chat c->desk
               Accepted { through: Sequence(6) }
               enqueued for hook
               4 a notified hook
@@ -367,15 +367,15 @@ fn host_silence_keeps_multi_host_finding() {
 #[test]
 fn silencing_shown_findings_keeps_the_rest() {
     for (extra, matcher, expected_pending) in [
-        ("loud-21@chat", "rule=loud", 0),
-        ("quiet@chat", "rule=loud", 1),
+        ("loud-21->chat", "rule=loud", 0),
+        ("quiet->chat", "rule=loud", 1),
     ] {
         // The findings are still waiting in the group at 5s, and are in the outbox at 11s.
         for silenced_at in ["5s", "11s"] {
             let mut state = State::default();
             let mut output = String::new();
             let loud: Vec<String> = (1..=20)
-                .map(|number| format!("loud-{number}@chat"))
+                .map(|number| format!("loud-{number}->chat"))
                 .collect();
             run_line(
                 &mut state,
@@ -438,7 +438,7 @@ fn findings_in_canceled_summary_notify_after_the_silence() {
         for set_silence in ["59s silence 1 0 70", "62s silence 1 0 70"] {
             // Notifications 1 to 3 are about the first three findings, and 4 is the summary.
             let commands = [
-                "0s admit web-1 1 1 burst-1 burst-2 burst-3 burst-4 burst-5",
+                "0s admit web-1 gen=1 seq=1 burst-1 burst-2 burst-3 burst-4 burst-5",
                 "1s claim 1 2 3",
                 "2s delivered 1/1 2/1 3/1",
                 &format!("{set_silence} {matchers}"),
@@ -447,7 +447,7 @@ fn findings_in_canceled_summary_notify_after_the_silence() {
             ]
             .map(str::to_owned);
             assert_eq!(
-                triggers_notification(&commands, "71s admit web-1 1 6 burst-5"),
+                triggers_notification(&commands, "71s admit web-1 gen=1 seq=6 burst-5"),
                 is_canceled,
                 "{matchers}, {set_silence}"
             );
@@ -458,7 +458,7 @@ fn findings_in_canceled_summary_notify_after_the_silence() {
 #[test]
 fn counted_findings_in_canceled_group_notify_after_the_silence() {
     let loud: Vec<String> = (1..=600)
-        .map(|number| format!("loud-{number}@chat"))
+        .map(|number| format!("loud-{number}->chat"))
         .collect();
     for canceled_at in ["5s", "11s"] {
         let commands = [
@@ -468,7 +468,7 @@ fn counted_findings_in_canceled_group_notify_after_the_silence() {
         ];
         for alert in ["loud-1", "loud-300", "loud-600"] {
             assert!(
-                triggers_notification(&commands, &format!("101s direct {alert}@chat")),
+                triggers_notification(&commands, &format!("101s direct {alert}->chat")),
                 "{alert} at {canceled_at}"
             );
         }
@@ -478,7 +478,11 @@ fn counted_findings_in_canceled_group_notify_after_the_silence() {
 #[test]
 fn author_cannot_be_spoofed() {
     let mut state = State::default();
-    run_line(&mut state, "0s admit web-1 1 1 a", &mut String::new());
+    run_line(
+        &mut state,
+        "0s admit web-1 gen=1 seq=1 a",
+        &mut String::new(),
+    );
 
     // The `silence` command claims that mallory is the author, but ada sends both actions.
     run_line(&mut state, "0s silence 1 0 60 rule=a", &mut String::new());
@@ -510,11 +514,11 @@ fn host_silence_keeps_counted_workload_findings() {
     for (rule, count, receiver) in [("burst", 4, "hook"), ("loud", 600, "chat")] {
         for (host, pending) in [("web-1", 0), ("=web-1", 1)] {
             let alerts: Vec<String> = (1..=count)
-                .map(|number| format!("{rule}-{number}+{host}@{receiver}"))
+                .map(|number| format!("{rule}-{number}+{host}->{receiver}"))
                 .collect();
 
             let mut state = State::default();
-            let admit = format!("0s admit web-1 1 1 {}", alerts.join(" "));
+            let admit = format!("0s admit web-1 gen=1 seq=1 {}", alerts.join(" "));
             for command in [&*admit, "61s tick", "62s silence 1 0 70 hostname=web-1"] {
                 run_line(&mut state, command, &mut String::new());
             }

@@ -56,37 +56,40 @@ fn check(script: &str, expected: &str) {
 #[test]
 fn repeated_finding_updates_its_message() {
     // Every script starts with finding `a`, which is sent as message C1.
-    let first = "0s admit web-1 1 1 a
+    let first = "0s admit web-1 gen=1 seq=1 a
         1s claim 1
         2s sent 1/1 C1";
 
     // After the 300s deduplication window, a repeat of the finding edits the original message.
     check(
-        &format!("{first}\n301s admit web-1 1 2 a"),
+        &format!("{first}\n301s admit web-1 gen=1 seq=2 a"),
         "2 Alert Some(\"C1\") x2",
     );
 
     // Another finding gets a new message.
     check(
-        &format!("{first}\n301s admit web-1 1 2 b"),
+        &format!("{first}\n301s admit web-1 gen=1 seq=2 b"),
         "2 Alert None x1",
     );
 
     // A higher priority or a later incident gets a new message so that people notice it.
     check(
-        &format!("{first}\n301s admit web-1 1 2 a^"),
+        &format!("{first}\n301s admit web-1 gen=1 seq=2 a(critical)"),
         "2 Alert None x1",
     );
     check(
-        &format!("{first}\n90000s admit web-1 1 2 a"),
+        &format!("{first}\n90000s admit web-1 gen=1 seq=2 a"),
         "2 Alert None x1",
     );
 
     // At first, a duplicate is only counted. The message's alert count is updated two deduplication
     // windows after delivery.
-    check(&format!("{first}\n3s admit web-1 1 2 a\n601s tick"), "");
     check(
-        &format!("{first}\n3s admit web-1 1 2 a\n602s tick"),
+        &format!("{first}\n3s admit web-1 gen=1 seq=2 a\n601s tick"),
+        "",
+    );
+    check(
+        &format!("{first}\n3s admit web-1 gen=1 seq=2 a\n602s tick"),
         "2 Open Some(\"C1\") x2",
     );
 }
@@ -94,7 +97,7 @@ fn repeated_finding_updates_its_message() {
 #[test]
 fn status_is_sent_to_receivers_that_can_update_their_message() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" }";
-    let first = "0s admit web-1 1 1 a
+    let first = "0s admit web-1 gen=1 seq=1 a
         1s claim 1";
 
     // A receiver that didn't return a message reference gets no status updates.
@@ -112,7 +115,7 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
         "3 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1",
     );
     check(
-        &format!("{resolved}\n5s claim 3\n6s sent 3/1 C1\n7s admit web-1 1 2 a"),
+        &format!("{resolved}\n5s claim 3\n6s sent 3/1 C1\n7s admit web-1 gen=1 seq=2 a"),
         "4 Alert None x1",
     );
 
@@ -129,16 +132,16 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
 fn early_status_change_is_sent_after_delivery() {
     let acknowledged = "Acknowledged { by: \"ada\", note: \"mine\" } Some(\"C1\") x1 in C1";
     check(
-        "0s admit web-1 1 1 a\n1s acknowledge a\n2s claim 1\n3s sent 1/1 C1",
+        "0s admit web-1 gen=1 seq=1 a\n1s acknowledge a\n2s claim 1\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
     check(
-        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1",
+        "0s admit web-1 gen=1 seq=1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1",
         &format!("2 {acknowledged}"),
     );
     // A higher-priority alert triggers a notification and reopens the incident.
     check(
-        "0s admit web-1 1 1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1\n4s admit web-1 1 2 a^\n5s claim 2\n6s sent 2/1 C1",
+        "0s admit web-1 gen=1 seq=1 a\n1s claim 1\n2s acknowledge a\n3s sent 1/1 C1\n4s admit web-1 gen=1 seq=2 a(critical)\n5s claim 2\n6s sent 2/1 C1",
         "3 Alert None x1\n4 Open Some(\"C1\") x2",
     );
 }
@@ -210,7 +213,7 @@ fn group_events(script: &str) -> String {
 fn group_resolves_with_its_last_finding_without_masking_later_ones() {
     // Every script starts with a notification for `a` and `b` at 10s, which creates message X. The
     // expectations list the notifications that follow.
-    let first = "0s direct a@chat b@chat; 10s tick";
+    let first = "0s direct a->chat b->chat; 10s tick";
     for (script, expected) in [
         // A message shows the most urgent status among its incidents.
         ("11s resolve a benign", ""),
@@ -224,28 +227,28 @@ fn group_resolves_with_its_last_finding_without_masking_later_ones() {
         ),
         // Other findings get a new message.
         (
-            "20s direct c@chat d@chat; 70s tick; 71s resolve c benign; 72s resolve d benign",
+            "20s direct c->chat d->chat; 70s tick; 71s resolve c benign; 72s resolve d benign",
             "; 70s Alert Y; 72s Resolved Y",
         ),
         // After `repeat_interval`, the same findings reuse their message.
         (
-            "700s direct a@chat b@chat; 710s tick; 711s resolve a benign; 712s resolve b benign",
+            "700s direct a->chat b->chat; 710s tick; 711s resolve a benign; 712s resolve b benign",
             "; 710s Alert X; 712s Resolved X",
         ),
         // A resolved attack that recurs gets a new message, instead of being hidden in the open
         // message for `c` and `d`.
         (
-            "11s resolve a true_positive; 20s direct c@chat d@chat; 70s tick; 700s direct a@chat c@chat d@chat; 760s tick",
+            "11s resolve a true_positive; 20s direct c->chat d->chat; 70s tick; 700s direct a->chat c->chat d->chat; 760s tick",
             "; 70s Alert Y; 760s Alert Z",
         ),
         // Decisions made while the group was waiting are sent after its notification.
         (
-            "20s direct c@chat d@chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
+            "20s direct c->chat d->chat; 21s resolve c benign; 22s resolve d benign; 70s tick",
             "; 70s Alert Y; 70s Resolved Y",
         ),
         // Resolved attacks that recur get a new message, instead of reusing the resolved one.
         (
-            "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a@chat b@chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
+            "11s resolve a true_positive; 12s resolve b true_positive; 13s direct a->chat b->chat; 70s tick; 71s resolve a benign; 72s resolve b benign",
             "; 12s Resolved X; 70s Alert Y; 72s Resolved Y",
         ),
     ] {
@@ -275,8 +278,8 @@ fn pending_notifications_and_pages(script: &[&str]) -> (usize, usize) {
 #[test]
 fn more_severe_finding_raises_a_recent_page_once() {
     let script = [
-        "0s direct s/a@pagerduty",
-        "9s direct s/b^@pagerduty s/c^@pagerduty",
+        "0s direct s/a->pagerduty",
+        "9s direct s/b(critical)->pagerduty s/c(critical)->pagerduty",
     ];
     assert_eq!(pending_notifications_and_pages(&script), (2, 1));
 }
@@ -284,12 +287,15 @@ fn more_severe_finding_raises_a_recent_page_once() {
 #[test]
 fn more_severe_finding_pages_again_if_an_update_could_go_unnoticed() {
     let scripts: [&[&str]; 3] = [
-        &["0s direct s/a@pager", "9s direct s/b^@pager"],
-        &["0s direct s/a@pagerduty", "300s direct s/b^@pagerduty"],
+        &["0s direct s/a->pager", "9s direct s/b(critical)->pager"],
         &[
-            "0s direct s/a@pagerduty",
+            "0s direct s/a->pagerduty",
+            "300s direct s/b(critical)->pagerduty",
+        ],
+        &[
+            "0s direct s/a->pagerduty",
             "5s acknowledge s",
-            "9s direct s/b^@pagerduty",
+            "9s direct s/b(critical)->pagerduty",
         ],
     ];
     for script in scripts {
@@ -306,9 +312,9 @@ fn follow_ups_keep_the_priority_of_a_raised_page() {
     let mut state = State::default();
     let mut sent = Vec::new();
     for line in [
-        "0s direct s/a@pagerduty",
-        "9s direct s/b^@pagerduty",
-        "10s direct s/c_@pagerduty",
+        "0s direct s/a->pagerduty",
+        "9s direct s/b(critical)->pagerduty",
+        "10s direct s/c(notice)->pagerduty",
         "60s tick",
     ] {
         run_line(&mut state, line, &mut String::new());
