@@ -5,6 +5,7 @@ use tiercel_proto::bundle::SigningKey;
 use tiercel_proto::v1;
 use tiercel_state::{BundleChange, BundleReport, BundleResult};
 
+use super::agents::{heartbeats, rule_set};
 use super::*;
 
 /// Pushes a bundle with a single rule. If the push is rejected, returns the response body as the

@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use tiercel_alert::Alert;
 
+use super::agents::{heartbeats, rule_set};
 use super::scenario::{Scenario, alert, items, pluck, text};
 use super::*;
 
