@@ -3,7 +3,7 @@
 use tiercel_alert::{FieldValue, Text, split_at_boundary, truncate};
 
 use crate::condition::ast::{Argument, Operand, Transformer};
-use crate::condition::{Source, compile_operand, parse_operand};
+use crate::condition::{CompileError, Source, compile_operand, parse_operand};
 use crate::field::{FieldFlags, FieldId, FieldRef, Fields, closest, longest_prefix};
 
 /// Maximum field width, as in `%10proc.name`.
@@ -18,6 +18,8 @@ pub struct FormatError {
     pub message: String,
     /// A suggested fix.
     pub hint: Option<String>,
+    /// Whether the error is about a field that a newer engine might support.
+    pub is_unknown_name: bool,
 }
 
 /// A parsed format string.
@@ -78,7 +80,7 @@ impl Format {
             let (token, length) = match match_variable(value) {
                 Some(length) => (Token::Variable(truncate(value, length).into()), length),
                 None => parse_value(value)
-                    .map_err(|message| format_error(percent_offset, value, message))?,
+                    .map_err(|cause| format_error(percent_offset, value, cause))?,
             };
             tokens.push(token);
             (_, rest) = split_at_boundary(value, length);
@@ -174,7 +176,7 @@ impl Format {
 }
 
 /// Returns an error for the token after the percent sign at `offset`.
-fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatError {
+fn format_error(offset: usize, rest: &str, cause: Option<CompileError>) -> FormatError {
     let token = rest.split(char::is_whitespace).next().unwrap_or_default();
     let name = token
         .split(|c: char| !(c.is_ascii_alphanumeric() || c == '.' || c == '_'))
@@ -192,7 +194,11 @@ fn format_error(offset: usize, rest: &str, message: Option<String>) -> FormatErr
 
     FormatError {
         offset,
-        message: message.unwrap_or_else(|| format!("invalid formatting token {token}")),
+        is_unknown_name: cause.as_ref().is_none_or(|cause| cause.is_unknown_name),
+        message: cause.map_or_else(
+            || format!("invalid formatting token {token}"),
+            |cause| cause.message,
+        ),
         hint,
     }
 }
@@ -231,7 +237,7 @@ fn push_padded(line: &mut String, text: &str, width: Option<usize>) {
 /// Parses the token after a `%`: an optional width followed by a field or transformer. Returns the
 /// token and its length. `Err(None)` indicates an error with no specific message, such as a syntax
 /// error or an unknown field.
-fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
+fn parse_value(text: &str) -> Result<(Token, usize), Option<CompileError>> {
     let digits = text.bytes().take_while(u8::is_ascii_digit).count();
     let (number, rest) = split_at_boundary(text, digits);
     let width = match number {
@@ -253,7 +259,7 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
         }
     };
 
-    let source = compile_operand(&operand).map_err(|error| Some(error.message))?;
+    let source = compile_operand(&operand).map_err(Some)?;
     let mut fields = Vec::new();
     source.visit_fields(&mut |field| fields.push((Text::from(field.to_string()), field.clone())));
     let token = Token::Value {
@@ -266,12 +272,11 @@ fn parse_value(text: &str) -> Result<(Token, usize), Option<String>> {
 }
 
 /// Parses the longest field name at the start of `text`.
-fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<String>> {
+fn parse_field(text: &str, width: Option<usize>) -> Result<(Token, usize), Option<CompileError>> {
     let (field, length) = longest_prefix(text).ok_or(None)?;
     if field.field().flags.has(FieldFlags::CONDITION_ONLY) {
-        return Err(Some(format!(
-            "field '{field}' can only be used in conditions"
-        )));
+        let message = format!("field '{field}' can only be used in conditions");
+        return Err(Some(CompileError::new(0, message)));
     }
     let token = Token::Value {
         key: truncate(text, length).into(),

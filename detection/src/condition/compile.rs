@@ -102,6 +102,7 @@ pub(crate) fn unknown_field(error: &FieldError, offset: usize) -> CompileError {
     let hint = suggestion.map(|name| format!("did you mean '{name}'?"));
     CompileError {
         hint,
+        is_unknown_name: matches!(error, FieldError::Unknown(_) | FieldError::UnknownEvent(_)),
         ..CompileError::new(offset, error.to_string())
     }
 }
@@ -396,6 +397,7 @@ fn check_event_names(operator: Operator, literals: &[Literal]) -> Result<(), Com
     let message = format!("filter error: unknown event type {text}");
     Err(CompileError {
         hint: closest_event_name(&text).map(|name| format!("did you mean '{name}'?")),
+        is_unknown_name: true,
         ..CompileError::new(unknown.offset, message)
     })
 }

@@ -70,6 +70,8 @@ pub struct CompileError {
     pub message: String,
     /// A suggested fix.
     pub hint: Option<String>,
+    /// Whether the error is about a field or event type that a newer engine might support.
+    pub is_unknown_name: bool,
 }
 
 impl From<ParseError> for CompileError {
@@ -85,6 +87,7 @@ impl CompileError {
             macro_name: None,
             message: message.into(),
             hint: None,
+            is_unknown_name: false,
         }
     }
 

@@ -42,15 +42,6 @@ const SUGGESTED_OUTPUT: &str = " container_id=%container.id container_name=%cont
      container_image_repository=%container.image.repository container_image_tag=%container.image.tag \
      k8s_pod_name=%k8s.pod.name k8s_ns_name=%k8s.ns.name";
 
-/// Substrings that identify errors about an unknown field or event type, which a newer engine
-/// version might support.
-const UNKNOWN_NAME_ERRORS: [&str; 4] = [
-    "nonexistent field",
-    "invalid formatting token",
-    "unknown event type",
-    "unknown filter:",
-];
-
 /// A rule condition that compiled successfully.
 struct ResolvedCondition {
     expression: Expression,
@@ -460,10 +451,7 @@ impl Builder {
     /// `skip-if-unknown-filter`, errors about unknown names are downgraded to warnings.
     fn report_rule_error(&mut self, item: &RuleItem, condition: &SourceText, mut error: Problem) {
         let is_in_output = error.code == Code::CompileOutput;
-        let is_unknown_name = UNKNOWN_NAME_ERRORS
-            .iter()
-            .any(|needle| error.message.contains(needle));
-        if is_unknown_name && item.skip_if_unknown_filter {
+        if error.is_unknown_name && item.skip_if_unknown_filter {
             error.code = Code::UnknownFilter;
         }
 
@@ -705,6 +693,7 @@ fn parse_format(
     let format =
         Format::parse_with(&format!("*{text}"), match_variable).map_err(|error| Problem {
             hint: error.hint,
+            is_unknown_name: error.is_unknown_name,
             ..Problem::new(
                 Code::CompileOutput,
                 error.offset.saturating_sub(1),
@@ -719,8 +708,11 @@ fn parse_format(
     {
         let offset = text.find(&format!("%{unavailable}")).unwrap_or(0);
         let message = format!("invalid formatting token {unavailable}");
-        let hint = unavailable_field_hint(source);
-        return Err(Problem::new(Code::CompileOutput, offset, message).with_hint(hint));
+        return Err(Problem {
+            hint: Some(unavailable_field_hint(source)),
+            is_unknown_name: true,
+            ..Problem::new(Code::CompileOutput, offset, message)
+        });
     }
     Ok(format)
 }
@@ -740,7 +732,10 @@ fn check_usable(field: &FieldRef, options: &LoadOptions) -> Result<(), Problem> 
     let matches_key = |(name, _): &(Text, Text)| field.argument == Argument::Key(name.clone());
     if field.id == FieldId::Static && !options.static_fields.iter().any(matches_key) {
         let message = FieldError::Unknown(field.to_string()).to_string();
-        let error = Problem::new(Code::CompileCondition, 0, message);
+        let error = Problem {
+            is_unknown_name: true,
+            ..Problem::new(Code::CompileCondition, 0, message)
+        };
         return Err(error.with_hint("add it to static_fields in falco.yaml"));
     }
     Ok(())

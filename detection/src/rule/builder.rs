@@ -80,6 +80,8 @@ pub(super) struct Problem {
     pub(super) macro_name: Option<Arc<str>>,
     pub(super) message: String,
     pub(super) hint: Option<String>,
+    /// Whether `skip-if-unknown-filter` applies.
+    pub(super) is_unknown_name: bool,
 }
 
 impl Problem {
@@ -90,6 +92,7 @@ impl Problem {
             macro_name: None,
             message: message.into(),
             hint: None,
+            is_unknown_name: false,
         }
     }
 
@@ -109,6 +112,7 @@ impl From<CompileError> for Problem {
             macro_name: error.macro_name,
             message: error.message,
             hint: error.hint,
+            is_unknown_name: error.is_unknown_name,
         }
     }
 }

@@ -61,6 +61,7 @@ fn validate_field(name: &FieldName, source: EventSource) -> Result<(), CompileEr
     let message = format!("filter_check called with nonexistent field {}", name.name);
     Err(CompileError {
         hint: Some(unavailable_field_hint(source)),
+        is_unknown_name: true,
         ..CompileError::new(name.offset, message)
     })
 }
