@@ -276,7 +276,10 @@ fn program_named_after_a_daemon_is_a_member_and_an_open_end() {
     let (mut host, intruder, _) = two_logins();
     host.write(intruder, "/usr/local/bin/cron");
     host.request(intruder, "/usr/local/bin/cron", BUS);
-    host.check_with_restart(&["bash", "cron"], &["/usr/local/bin/cron"]);
+    host.check_with_restart(
+        &["bash", "cron"],
+        &["wrote /usr/local/bin/cron", "ran /usr/local/bin/cron"],
+    );
 }
 
 #[test]
@@ -307,7 +310,7 @@ fn touched_program_and_modified_system_tool_do_not_implicate_a_colleague() {
     host.write(intruder, "/usr/bin/top");
     host.run(colleague, "/tmp/report");
     host.run(colleague, "/usr/bin/top");
-    host.check(&["bash"], &["/usr/bin/top"]);
+    host.check(&["bash"], &["wrote /usr/bin/top", "/usr/bin/top ran"]);
 }
 
 #[test]
