@@ -281,14 +281,14 @@ fn flood_evicts_own_entries_and_alerts_once_per_minute() {
     };
 
     // A quiet container starts one partial match, and a noisy one starts 100 per second for 90
-    // seconds. Expect one eviction alert when memory fills up after two seconds, and another a
+    // seconds. Expect one eviction alert when memory fills up within two seconds, and another a
     // minute later.
     send("a", "quiet", 1, 0);
     let eviction_alerts: Vec<_> = (2..9_000)
         .flat_map(|pid| send("a", "noisy", pid, pid / 100))
         .collect();
     assert_eq!(eviction_alerts.len(), 2);
-    expect![[r#"{"hostname":"vm","output":"00:00:02.000000000: Error Correlation state full: 'c' is evicting the oldest events from container noisy and may miss matches. Investigate the event flood or increase rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:02.000000000Z"}"#]].assert_eq(&eviction_alerts[0].to_falco_json());
+    expect![[r#"{"hostname":"vm","output":"00:00:01.000000000: Error Correlation state full: 'c' is evicting the oldest events from container noisy and may miss matches. Investigate the event flood or increase rules.correlation_memory.","output_fields":{"correlation":"c","owner":"container noisy"},"priority":"Error","rule":"Correlation state full","source":"internal","tags":[],"time":"1970-01-01T00:00:01.000000000Z"}"#]].assert_eq(&eviction_alerts[0].to_falco_json());
 
     // The quiet process and the newest noisy process still raise an alert. The oldest noisy process
     // was evicted.
