@@ -106,6 +106,9 @@ pub struct Change {
 impl Change {
     /// The action recorded when an agent joins. The object is the agent's name.
     pub const JOIN_AGENT: &str = "join agent";
+    /// The actions recorded when a member leaves. The object is the member's name.
+    pub const REMOVE_MEMBER: &str = "remove member";
+    pub const REPLACE_MEMBER: &str = "replace member";
 
     /// Creates a change, truncating long strings.
     pub fn new(

@@ -101,18 +101,17 @@ pub(crate) async fn revoke(
     let mut is_known = false;
     api.view.read(&mut |state| {
         let client = Author::new(AuthorKind::Certificate, name);
-        let is_join =
-            |change: &Change| &*change.action == Change::JOIN_AGENT && &*change.object == name;
-        let was_seen = match role {
-            Role::Agent => {
-                state.agents().get(name).is_some()
-                    || state.audit_log().any(|entry| is_join(&entry.change))
-            }
-            Role::Client => state.audit_log().any(|entry| entry.author == client),
-            // Removing a member leaves an audit log entry that ends with the member's name.
-            Role::Aggregator => state
+        let was_logged = |action: &str| {
+            state
                 .audit_log()
-                .any(|entry| entry.change.object.ends_with(&format!(" ({name})"))),
+                .any(|entry| &*entry.change.action == action && &*entry.change.object == name)
+        };
+        let was_seen = match role {
+            Role::Agent => state.agents().get(name).is_some() || was_logged(Change::JOIN_AGENT),
+            Role::Client => state.audit_log().any(|entry| entry.author == client),
+            Role::Aggregator => {
+                was_logged(Change::REMOVE_MEMBER) || was_logged(Change::REPLACE_MEMBER)
+            }
         };
         is_known = was_seen || state.revocations().get(role, name).is_some();
     });

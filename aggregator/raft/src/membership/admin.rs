@@ -306,7 +306,7 @@ impl Cluster {
         after.remove(&old);
         after.insert(new);
 
-        let change = Change::new("replace member", self.audit_label(old), "", "");
+        let change = Change::new(Change::REPLACE_MEMBER, self.member_name(old), "", "");
         let fault_tolerance = self
             .change_voters(author, change, &before, after, force)
             .await?;
@@ -343,7 +343,12 @@ impl Cluster {
             {
                 return Err(unknown_member(member_id));
             }
-            let change = Change::new("remove member", self.audit_label(member_id), "learner", "");
+            let change = Change::new(
+                Change::REMOVE_MEMBER,
+                self.member_name(member_id),
+                format_args!("learner {member_id}"),
+                "",
+            );
             let removal = ChangeMembers::RemoveNodes([member_id].into());
             operation_result(self.change_members(removal).await)?;
             self.record_change(author, change).await;
@@ -365,7 +370,7 @@ impl Cluster {
         let mut after = before.clone();
         after.remove(&member_id);
 
-        let change = Change::new("remove member", self.audit_label(member_id), "", "");
+        let change = Change::new(Change::REMOVE_MEMBER, self.member_name(member_id), "", "");
         let fault_tolerance = self
             .change_voters(author, change, &before, after, force)
             .await?;
@@ -485,17 +490,13 @@ impl Cluster {
         Ok(fault_tolerance)
     }
 
-    /// Formats a member's ID and name for the audit log, which outlives the member.
-    fn audit_label(&self, member_id: MemberId) -> String {
+    fn member_name(&self, member_id: MemberId) -> String {
         let member = self
             .status()
             .members
             .into_iter()
             .find(|peer| peer.member_id == member_id);
-        format!(
-            "{member_id} ({})",
-            member.map(|peer| peer.member.name).unwrap_or_default()
-        )
+        member.map(|peer| peer.member.name).unwrap_or_default()
     }
 
     pub(crate) async fn change_members(

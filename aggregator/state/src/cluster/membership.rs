@@ -288,11 +288,9 @@ impl Membership {
                     .joining
                     .remove(&member_id)
                     .ok_or(MembershipError::UnknownToken)?;
-                let before = format!("{}, joining", joining_member.name);
-                Ok((
-                    member_id,
-                    Some(Change::new("remove member", member_id, before, "")),
-                ))
+                let before = format!("joining as member {member_id}");
+                let change = Change::new(Change::REMOVE_MEMBER, joining_member.name, before, "");
+                Ok((member_id, Some(change)))
             }
             MembershipChange::RaiseFormat { format } => {
                 let before = self.format();
