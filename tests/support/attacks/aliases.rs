@@ -72,15 +72,15 @@ assert fd >= 0, os.strerror(ctypes.get_errno())
     ),
     (
         "overlay-chmod",
-        "private 'overlay /etc o; chmod 644 o/shadow; cat o/shadow > /dev/null'",
+        "private 'overlay /etc o; pin o/shadow; chmod 644 o/shadow; cat o/shadow > /dev/null'",
     ),
     (
         "overlay-rename",
-        "private 'overlay /etc o; mv o/shadow o/x; cat o/x > /dev/null'",
+        "private 'overlay /etc o; pin o/shadow; mv o/shadow o/x; cat o/x > /dev/null'",
     ),
     (
         "overlay-link",
-        "private 'overlay /etc o; ln o/shadow o/x; cat o/x > /dev/null'",
+        "private 'overlay /etc o; pin o/shadow; ln o/shadow o/x; cat o/x > /dev/null'",
     ),
     (
         "overlay-metacopy",

@@ -27,6 +27,13 @@ overlay() {
   mount -t overlay none -o "lowerdir=$1,upperdir=$layer/upper,workdir=$layer/work${3:-}" "$2"
 }
 
+# pin FILE: keeps FILE in the dentry cache without opening it. An overlay can forget where a copied
+# file came from once the kernel reclaims its entry.
+pin() {
+  : >"$T/pin"
+  mount --bind "$1" "$T/pin"
+}
+
 # in_image SCRIPT: runs SCRIPT on an overlay root filesystem, as in most containers, so it cannot
 # modify host files.
 in_image() {
@@ -56,4 +63,4 @@ put() {
 }
 
 export T
-export -f technique overlay put
+export -f technique overlay pin put
