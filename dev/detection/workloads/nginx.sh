@@ -11,7 +11,9 @@ prepare() {
 }
 
 work() {
-  systemctl start nginx haproxy
+  # HAProxy answers 503 if its first health check runs before nginx is listening.
+  systemctl start nginx
+  systemctl start haproxy
   curl --silent --fail --insecure https://localhost/
   systemctl reload nginx haproxy
 }
