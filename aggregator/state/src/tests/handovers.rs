@@ -168,7 +168,8 @@ fn member_token_stays_canceled_after_its_creator_regains_access() {
 
         act(&mut state, NOW, take_access);
         let entry = state.audit_log().next().unwrap();
-        assert_eq!(&*entry.change.before, "four, joining", "{case}");
+        assert_eq!(&*entry.change.object, "four", "{case}");
+        assert_eq!(&*entry.change.before, "joining as member 1", "{case}");
 
         act(&mut state, NOW, restore_access);
         assert!(!hand_over(&mut state, &grant), "{case}");
