@@ -66,7 +66,7 @@ pub use member::backup::BackupFile;
 pub use member::cluster::{ClusterView, ReplicatedCounters, StoreAlerts};
 pub use member::cluster_keys::ClusterKeys;
 pub use member::inputs::{InputStats, Rejection, RejectionReason};
-pub use member::kubernetes::Kubernetes;
+pub use member::kubernetes::{EXEMPT_LABEL, Kubernetes, NodeStatus};
 pub use member::operations::Operations;
 pub use member::receivers::{TestNotification, TestReceiver};
 pub use resources::rule_sets::advice_by_rule;

@@ -327,6 +327,10 @@ fn replicated_counters() -> ReplicatedCounters {
         )]
         .into(),
         agents: vec![(AgentState::Offline, 2)],
+        coverage: tiercel_state::Coverage {
+            protected: 0,
+            expected: 2,
+        },
         ..ReplicatedCounters::default()
     }
 }

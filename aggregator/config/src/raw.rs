@@ -219,8 +219,8 @@ pub(super) struct RawKubernetes {
     pub(super) url: Option<String>,
     /// PEM-encoded CA certificate for the API server. Default: this pod's service account CA.
     pub(super) ca_file: Option<PathBuf>,
-    /// File containing a token with permission to create TokenReviews and get nodes. Default: this
-    /// pod's service account token.
+    /// File containing a token with permission to create TokenReviews, and to get and list nodes.
+    /// Default: this pod's service account token.
     pub(super) token_file: Option<PathBuf>,
 }
 

@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use tiercel_alert::Text;
 use tiercel_health::CheckResult;
 use tiercel_state::{
-    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport, Presence,
-    StopCause, UnixMillis,
+    Absence, Agent, AgentChange, AgentReport, AgentState, AgentUpdate, Agents, HeartbeatReport,
+    Presence, StopCause, UnixMillis,
 };
 
-use super::alerts::{AgentAlerts, Event};
+use super::alerts::AgentAlerts;
 
 /// How often to write a heartbeat to the log if only the agent's counters changed.
 const REFRESH_INTERVAL_MS: u64 = 5 * 60_000;
@@ -159,8 +159,9 @@ impl LivenessTracker {
             let has_timed_out = now.local.saturating_duration_since(last_seen) >= timeout;
 
             // `check_pending` watches the pending agents.
-            let needs_watching = known
-                .is_some_and(|known| !known.is_reported_down && known.state != AgentState::Pending);
+            let needs_watching = known.is_some_and(|known| {
+                known.is_expected && !known.is_overdue() && known.state != AgentState::Pending
+            });
             if has_timed_out && !needs_watching {
                 return false;
             }
@@ -171,6 +172,7 @@ impl LivenessTracker {
             let change = match (last.as_ref(), known) {
                 (_, Some(known)) if has_timed_out => Some(AgentChange::Missed {
                     previous_state: known.state,
+                    absence: absence(known, has_vanished),
                 }),
                 (Some(last), known) => last.to_change(known, now),
                 (None, _) => None,
@@ -182,15 +184,16 @@ impl LivenessTracker {
                 let last_heartbeat_at = last.as_ref().map_or(committed_heartbeat_at, |last| {
                     last.cluster_time(now).max(committed_heartbeat_at)
                 });
-                let alert = known.and_then(|known| {
-                    let event = Event::from_change(known, &change, has_vanished)?;
-                    alerts.alert_for(name, known, event, last_heartbeat_at, now.cluster)
-                });
-                updates.push(AgentUpdate {
-                    agent: name.clone(),
-                    last_heartbeat_at,
-                    change,
-                    alert,
+                updates.push(match known {
+                    Some(known) => {
+                        alerts.update(name, known, change, last_heartbeat_at, now.cluster)
+                    }
+                    None => AgentUpdate {
+                        agent: name.clone(),
+                        last_heartbeat_at,
+                        change,
+                        alert: None,
+                    },
                 });
             }
 
@@ -204,7 +207,7 @@ impl LivenessTracker {
         updates
     }
 
-    /// Returns updates for agents that enrolled but didn't connect in time.
+    /// Returns updates for new hosts whose agents didn't connect in time.
     fn check_pending(
         &self,
         agents: &Agents,
@@ -222,16 +225,11 @@ impl LivenessTracker {
             .iter()
             .filter(|(_, agent)| agent.state == AgentState::Pending && is_overdue(agent))
             .map(|(name, agent)| {
-                let enrolled_at = agent.last_heartbeat_at;
-                let event = Event::NeverConnected;
-                AgentUpdate {
-                    agent: name.clone(),
-                    last_heartbeat_at: enrolled_at,
-                    change: AgentChange::Missed {
-                        previous_state: agent.state,
-                    },
-                    alert: alerts.alert_for(name, agent, event, enrolled_at, now.cluster),
-                }
+                let change = AgentChange::Missed {
+                    previous_state: agent.state,
+                    absence: Absence::NeverConnected,
+                };
+                alerts.update(name, agent, change, agent.last_heartbeat_at, now.cluster)
             })
             .collect()
     }
@@ -287,7 +285,7 @@ impl LivenessTracker {
     fn restart_timeouts(&mut self, agents: &Agents, now: Instant) {
         self.watching_since = now;
         for (name, agent) in agents.iter() {
-            if !agent.is_reported_down {
+            if !agent.is_overdue() {
                 self.heartbeats.entry(name.clone()).or_default();
             }
         }
@@ -320,14 +318,23 @@ impl LastHeartbeat {
 fn heartbeat_timeout(agent: &Agent, offline_after: Duration) -> Duration {
     let factor = match agent.state {
         AgentState::Stopped if agent.stop_cause == Some(StopCause::Reboot) => REBOOT_TIMEOUT_FACTOR,
-        AgentState::Stopped if agent.should_be_running() => START_TIMEOUT_FACTOR,
-        AgentState::Pending => START_TIMEOUT_FACTOR,
-        AgentState::Stopped
-        | AgentState::Connected
-        | AgentState::Offline
-        | AgentState::Rejected => 1,
+        AgentState::Stopped | AgentState::Pending => START_TIMEOUT_FACTOR,
+        AgentState::Connected | AgentState::Offline | AgentState::Rejected => 1,
     };
     offline_after.saturating_mul(factor)
+}
+
+/// Classifies a connected or stopped agent that has timed out.
+fn absence(agent: &Agent, has_vanished: bool) -> Absence {
+    if agent.state == AgentState::Stopped {
+        Absence::NotRestarted
+    } else if has_vanished && !agent.is_kubernetes_node {
+        // Kubernetes knows which of its nodes were removed on purpose, so one that just vanishes is
+        // more suspicious.
+        Absence::Unreachable
+    } else {
+        Absence::Offline
+    }
 }
 
 /// Returns whether to write the heartbeat to the log. Always false if the log has a newer
@@ -402,7 +409,6 @@ mod tests {
         fn record(&mut self, second: u64, agent: &str, presence: Presence) {
             let report = AgentReport {
                 events: second,
-                is_kubernetes_node: agent.starts_with("node-"),
                 ..AgentReport::default()
             };
             let heartbeat = HeartbeatReport {
@@ -458,7 +464,7 @@ mod tests {
                     AgentChange::Stopped(_) => "stopped",
                     AgentChange::Missed { .. } => "missed",
                     AgentChange::Rejected(_) => "rejected",
-                    AgentChange::NodeRemoved => "removed",
+                    other => panic!("unexpected change {other:?}"),
                 };
                 let rule_suffix = update
                     .alert
@@ -582,53 +588,32 @@ mod tests {
     fn restart_after_clean_shutdown_is_not_reported() {
         let mut fixture = Fixture::new();
         fixture.record(0, "web-1", Presence::Running);
-        fixture.record(0, "web-2", Presence::Running);
         fixture.check(0);
         fixture.record(5, "web-1", Presence::Stopping(StopCause::Unspecified));
-        fixture.record(5, "web-2", Presence::Stopping(StopCause::PowerOff));
-        assert_eq!(fixture.check(5), ["web-1 stopped", "web-2 stopped"]);
-        fixture.record(9, "web-1", Presence::Running);
-        assert_eq!(fixture.check(9), ["web-1 heartbeat"]);
-        fixture.check_until(10..=59);
-        fixture.record(60, "web-1", Presence::Running);
-        assert_eq!(
-            fixture.check_until(60..=70),
-            ["web-2 missed: agent stopped"]
-        );
+        assert_eq!(fixture.check_until(5..=200), ["web-1 stopped"]);
+        fixture.record(201, "web-1", Presence::Running);
+        assert_eq!(fixture.check_until(201..=250), ["web-1 heartbeat"]);
     }
 
     #[test]
-    fn stopped_agent_goes_offline_unless_it_is_not_expected_back() {
-        use AgentState::{Offline, Stopped};
-
-        for (agent, cause, timeout, rule, state) in [
-            (
-                "web-1",
-                StopCause::Unspecified,
-                300,
-                "not restarted",
-                Offline,
-            ),
-            ("web-1", StopCause::Reboot, 900, "not restarted", Offline),
-            ("web-1", StopCause::PowerOff, 60, "stopped", Stopped),
-            ("node-1", StopCause::PowerOff, 300, "not restarted", Offline),
-            ("node-1", StopCause::Revoked, 60, "stopped", Stopped),
+    fn stopped_agent_goes_offline_if_it_does_not_come_back() {
+        for (cause, timeout) in [
+            (StopCause::Unspecified, 300),
+            (StopCause::Reboot, 900),
+            (StopCause::PowerOff, 300),
         ] {
             let mut fixture = Fixture::new();
-            fixture.record(0, agent, Presence::Running);
+            fixture.record(0, "web-1", Presence::Running);
             fixture.check(0);
-            fixture.record(1, agent, Presence::Stopping(cause));
+            fixture.record(1, "web-1", Presence::Stopping(cause));
 
-            assert_eq!(
-                fixture.check_until(1..=timeout),
-                [format!("{agent} stopped")]
-            );
+            assert_eq!(fixture.check_until(1..=timeout), ["web-1 stopped"]);
             assert_eq!(
                 fixture.check(timeout + 1),
-                [format!("{agent} missed: agent {rule}")]
+                ["web-1 missed: agent not restarted"]
             );
             assert_eq!(fixture.check_until(timeout + 2..=1_000), [""; 0]);
-            assert_eq!(fixture.agent_state(agent), state);
+            assert_eq!(fixture.agent_state("web-1"), AgentState::Offline);
         }
     }
 
@@ -647,24 +632,6 @@ mod tests {
 
         fixture.record(401, "dmz-1", Presence::Running);
         assert_eq!(fixture.check(401), ["dmz-1 heartbeat: agent online"]);
-    }
-
-    #[test]
-    fn revoking_a_stopped_or_pending_agent_prevents_the_warning() {
-        let mut fixture = Fixture::new();
-        fixture.record(0, "web-1", Presence::Running);
-        fixture.check(0);
-        fixture.record(1, "web-1", Presence::Stopping(StopCause::Unspecified));
-        fixture.check(1);
-        fixture.enroll(1, "web-2");
-
-        fixture.revoke(2, "web-1");
-        fixture.revoke(2, "web-2");
-
-        assert_eq!(
-            fixture.check_until(2..=400),
-            ["web-1 missed: agent stopped"]
-        );
     }
 
     #[test]

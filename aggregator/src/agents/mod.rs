@@ -8,8 +8,9 @@
 mod alerts;
 mod liveness;
 mod monitor;
-mod removed_nodes;
+mod nodes;
 mod rule_drift;
+mod updates;
 
 pub use monitor::start;
 pub use rule_drift::{RULE_DRIFT_GRACE, report_rule_drift};

@@ -1,33 +1,36 @@
 //! The periodic heartbeat task. Followers forward heartbeats to the leader, which commits agent
 //! updates.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use tiercel_alert::Text;
 use tiercel_api::AgentCa;
 use tiercel_raft::{Cluster, Member, MemberId, ProposeError};
-use tiercel_state::{AgentChange, AgentState, AgentUpdate, AgentUpdates, Command};
+use tiercel_state::{Agent, AgentChange, AgentState, AgentUpdate, State};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::alerts::{AgentAlerts, Event};
+use super::alerts::AgentAlerts;
 use super::liveness::{LivenessTracker, Now};
-use super::removed_nodes;
+use super::nodes;
+use super::updates::propose;
 use crate::ingest::AlertSubmitter;
 
 /// How often followers forward heartbeats and the leader checks them.
 const TICK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// How often to check whether Kubernetes has removed the nodes of offline agents. Kubernetes can
+/// How often to check whether someone has yet to hear of an overdue agent.
+const OVERDUE_CHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How often to check whether Kubernetes has removed the nodes of missing agents. Kubernetes can
 /// take minutes to delete a node after its machine is gone.
 const NODE_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Chosen so that a request to the leader always fits in one message. The largest report takes
 /// about 21 KB.
 const HEARTBEATS_PER_REQUEST_MAX: usize = 300;
-
-/// Chosen so that a log entry always fits in one message.
-const UPDATES_PER_ENTRY_MAX: usize = 150;
 
 /// Monitors agents until `stop` is canceled. Must be called inside a tokio runtime.
 pub fn start(
@@ -36,6 +39,11 @@ pub fn start(
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
 ) {
+    if let Some(agent_ca) = agent_ca.clone() {
+        let listing = nodes::register(cluster.clone(), submitter.parser().clone(), agent_ca);
+        tokio::spawn(stop.clone().run_until_cancelled_owned(listing));
+    }
+
     let monitor = AgentMonitor {
         liveness: LivenessTracker::new(Instant::now()),
         alerts: AgentAlerts::new(submitter.parser().clone()),
@@ -43,6 +51,7 @@ pub fn start(
         submitter,
         agent_ca,
         nodes_checked_at: Instant::now(),
+        overdue_checked_at: Instant::now(),
     };
     tokio::spawn(monitor.run(stop));
 }
@@ -55,6 +64,7 @@ struct AgentMonitor {
     /// The agent CA, which holds the Kubernetes API client if agents enroll through Kubernetes.
     agent_ca: Option<Arc<AgentCa>>,
     nodes_checked_at: Instant,
+    overdue_checked_at: Instant,
 }
 
 impl AgentMonitor {
@@ -133,70 +143,71 @@ impl AgentMonitor {
         });
 
         self.mark_removed_nodes(&mut updates).await;
+        propose(&self.cluster, config.policy, updates).await?;
 
-        while !updates.is_empty() {
-            let rest = updates.split_off(updates.len().min(UPDATES_PER_ENTRY_MAX));
-            let agent_updates = AgentUpdates {
-                at: self.cluster.now(),
-                policy: config.policy,
-                updates,
-            };
-            self.cluster
-                .propose(Command::UpdateAgents(agent_updates))
-                .await?;
-            updates = rest;
+        if self.overdue_checked_at.elapsed() >= OVERDUE_CHECK_INTERVAL {
+            self.overdue_checked_at = Instant::now();
+            let updates = self.cluster.read(|state| self.unreported_absences(state));
+            propose(&self.cluster, config.policy, updates).await?;
         }
         Ok(())
     }
 
-    /// Marks missing agents as removed instead of offline if Kubernetes has removed or is removing
-    /// their nodes.
+    /// Returns an update for each overdue agent that someone hasn't heard of, for example because
+    /// it was silenced.
+    fn unreported_absences(&self, state: &State) -> Vec<AgentUpdate> {
+        let now = self.cluster.now();
+        let agents = state.agents().iter();
+        agents
+            .filter(|(_, agent)| agent.is_overdue())
+            .filter_map(|(name, agent)| {
+                let change = AgentChange::StillOverdue;
+                let mut update =
+                    self.alerts
+                        .update(name, agent, change, agent.last_heartbeat_at, now);
+                update.alert = Some(state.unreported(update.alert?, now)?);
+                Some(update)
+            })
+            .collect()
+    }
+
+    /// Removes missing agents instead of reporting them if their nodes no longer need them.
     async fn mark_removed_nodes(&mut self, updates: &mut Vec<AgentUpdate>) {
         let Some(kubernetes) = self.agent_ca.as_deref().and_then(AgentCa::kubernetes) else {
             return;
         };
 
-        let missed = updates
+        let is_recheck_due = self.nodes_checked_at.elapsed() >= NODE_CHECK_INTERVAL;
+        if is_recheck_due {
+            self.nodes_checked_at = Instant::now();
+        }
+        let missed: BTreeSet<&Text> = updates
             .iter()
-            .filter(|update| matches!(update.change, AgentChange::Missed { .. }));
-        let mut missing = Vec::from_iter(missed.map(|update| update.agent.clone()));
-        self.cluster.read(|state| {
-            let agents = state.agents();
-            if self.nodes_checked_at.elapsed() >= NODE_CHECK_INTERVAL {
-                self.nodes_checked_at = Instant::now();
-                let offline = agents.iter().filter(|(_, agent)| {
-                    [AgentState::Offline, AgentState::Rejected].contains(&agent.state)
-                });
-                missing.extend(offline.map(|(name, _)| name.clone()));
-            }
-            missing.retain(|name| {
-                agents
-                    .get(name)
-                    .is_some_and(|agent| agent.report.is_kubernetes_node)
-            });
-        });
+            .filter(|update| matches!(update.change, AgentChange::Missed { .. }))
+            .map(|update| &update.agent)
+            .collect();
 
-        let removed = removed_nodes::find(kubernetes, missing).await;
-        updates.retain(|update| !removed.contains(&update.agent));
+        // The agents that are about to be reported go first, in case the queries time out.
+        let mut missing: Vec<(Text, Agent)> = self.cluster.read(|state| {
+            let nodes = state.agents().iter();
+            nodes
+                .filter(|(name, agent)| {
+                    let needs_recheck = is_recheck_due && agent.state != AgentState::Connected;
+                    agent.is_kubernetes_node && (needs_recheck || missed.contains(name))
+                })
+                .map(|(name, agent)| (name.clone(), agent.clone()))
+                .collect()
+        });
+        missing.sort_by_key(|(name, _)| !missed.contains(name));
 
         let now = self.cluster.now();
-        for name in removed {
-            let Some(previous) = self
-                .cluster
-                .read(|state| state.agents().get(&name).cloned())
-            else {
-                continue;
-            };
-            let last_heartbeat_at = previous.last_heartbeat_at;
-            let event = Event::NodeRemoved;
-            updates.push(AgentUpdate {
-                alert: self
-                    .alerts
-                    .alert_for(&name, &previous, event, last_heartbeat_at, now),
-                agent: name,
-                last_heartbeat_at,
-                change: AgentChange::NodeRemoved,
-            });
+        for (name, agent) in nodes::find_removed(kubernetes, missing).await {
+            updates.retain(|update| update.agent != name);
+            let change = AgentChange::NodeRemoved;
+            updates.push(
+                self.alerts
+                    .update(&name, &agent, change, agent.last_heartbeat_at, now),
+            );
         }
     }
 }

@@ -42,8 +42,9 @@ pub fn report_rule_drift(
                 .into_iter()
                 .filter(|_| cluster.ensure_leader().is_ok())
             {
-                match raise(&outlier.alert(cluster.now()), &parser, &spool).await {
-                    Ok(()) => drift.mark_reported(&outlier.name),
+                match raise(&outlier.alert(cluster.now()), &cluster, &parser, &spool).await {
+                    Ok(true) => drift.mark_reported(&outlier.name),
+                    Ok(false) => {}
                     Err(error) => tracing::warn!(
                         %error,
                         "failed to report rule drift, retrying"
@@ -54,9 +55,20 @@ pub fn report_rule_drift(
     }));
 }
 
-async fn raise(alert: &Alert, parser: &Parser, spool: &MemorySpool) -> anyhow::Result<()> {
+/// Raises the alert and returns true, unless it would be suppressed.
+async fn raise(
+    alert: &Alert,
+    cluster: &Cluster,
+    parser: &Parser,
+    spool: &MemorySpool,
+) -> anyhow::Result<bool> {
     let stored = parser.parse_alert(alert, Sender::cluster())?;
-    Ok(spool.store(vec![stored]).await?)
+    let now = cluster.now();
+    if cluster.read(|state| state.is_suppressed(&stored, now)) {
+        return Ok(false);
+    }
+    spool.store(vec![stored]).await?;
+    Ok(true)
 }
 
 /// Each agent's companion, keyed by agent name.

@@ -9,13 +9,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant, SystemTime};
 
 use metrics::counter;
+use tiercel_alert::Alert;
+use tiercel_config::pluralize;
 use tiercel_health::{Check, CheckId, Component, LOSS_WARNING_DURATION, OnFailure, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_state::{
-    Admission, Agent, AgentState, Batch, Command, Item, Numbering, Sender, UnixMillis,
+    Admission, Agent, AgentState, Batch, Command, Item, Numbering, ReportedOutage, Sender,
+    StoredAlert, UnixMillis,
 };
-use tiercel_tls::Role;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -158,9 +160,20 @@ impl Monitor {
             self.adopted_term = Some(term);
         }
 
-        if self.raise_alerts().await {
-            self.outages.mark_reported();
+        let now = self.cluster.now();
+        if !self.raise(self.route(self.outages.alerts(now))).await {
+            return;
         }
+        self.outages.mark_reported();
+
+        // A silence or a time interval may have kept an earlier alert from its receivers.
+        let lasting = self.route(self.outages.lasting_alerts(now)).into_iter();
+        let unreported = self.cluster.read(|state| {
+            lasting
+                .filter_map(|alert| state.unreported(alert, now))
+                .collect()
+        });
+        self.raise(unreported).await;
     }
 
     /// Steps down if a fatal problem persists. A broken leader can't send any notifications, even
@@ -178,27 +191,25 @@ impl Monitor {
         }
     }
 
-    /// Updates the `agents` component, which is degraded while any agent is offline or rejected.
-    /// Agents that are rejected because they were revoked are ignored.
+    /// Updates the `agents` component, which is degraded while a host is unprotected and isn't just
+    /// waiting for its agent to start.
     fn update_agents(&self) {
-        let mut offline = 0;
-        let mut rejected = 0;
-        self.cluster.read(|state| {
-            for (name, agent) in state.agents().iter() {
-                offline += usize::from(agent.state == AgentState::Offline);
-                rejected += usize::from(
-                    agent.state == AgentState::Rejected && !is_revoked(state, name, agent),
-                );
-            }
+        let is_unprotected = |agent: &Agent| {
+            agent.is_overdue() || (agent.state == AgentState::Connected && !agent.is_protecting())
+        };
+        let unprotected = self.cluster.read(|state| {
+            let agents = state.agents().iter();
+            agents.filter(|(_, agent)| is_unprotected(agent)).count()
         });
 
         let components = self.cluster.components();
-        if offline + rejected == 0 {
+        if unprotected == 0 {
             return components.set(Check::Agents, State::Ok, "");
         }
         let reason = format!(
-            "{offline} offline and {rejected} rejected; list them with `tiercelctl agents list`, \
-             and remove decommissioned agents with `tiercelctl agents remove`"
+            "{} unprotected; run `tiercelctl agents list` for the reasons, and remove \
+             decommissioned hosts with `tiercelctl agents remove`",
+            pluralize(unprotected, "host")
         );
         components.set(Check::Agents, State::Degraded, &reason);
     }
@@ -287,33 +298,29 @@ impl Monitor {
         }
     }
 
-    /// Proposes any outage alerts that are due. They bypass the batcher, which may itself be the
-    /// failed component. Returns false if they weren't committed and must be retried.
-    async fn raise_alerts(&self) -> bool {
-        let config = self.parser.config().get();
-        let now = self.cluster.now();
-        let items: Vec<Item> = self
-            .outages
-            .alerts(now)
-            .into_iter()
-            .filter_map(|(alert, outage)| {
-                let mut stored = self.parser.parse_alert(&alert, Sender::cluster()).ok()?;
-                stored.outage = Some(Box::new(outage));
-                Some(stored)
-            })
-            .map(Item::Alert)
-            .collect();
-        if items.is_empty() {
+    fn route(&self, alerts: Vec<(Alert, ReportedOutage)>) -> Vec<StoredAlert> {
+        let route = |(alert, outage)| {
+            let mut stored = self.parser.parse_alert(&alert, Sender::cluster()).ok()?;
+            stored.outage = Some(Box::new(outage));
+            Some(stored)
+        };
+        alerts.into_iter().filter_map(route).collect()
+    }
+
+    /// Proposes outage alerts. They bypass the batcher, which may itself be the failed component.
+    /// Returns false if they weren't committed and must be retried.
+    async fn raise(&self, alerts: Vec<StoredAlert>) -> bool {
+        if alerts.is_empty() {
             return true;
         }
 
         let batches = vec![Batch {
             numbering: Numbering::Direct,
-            items,
+            items: alerts.into_iter().map(Item::Alert).collect(),
         }];
         let admission = Admission {
-            received_at: now,
-            policy: config.policy,
+            received_at: self.cluster.now(),
+            policy: self.parser.config().get().policy,
             batches,
         };
         let result = self.cluster.propose(Command::Admit(admission)).await;
@@ -322,17 +329,6 @@ impl Monitor {
         }
         result.is_ok()
     }
-}
-
-/// Returns whether the agent was rejected because of a revocation, or was revoked after its last
-/// heartbeat. Older revocations are ignored, because they remain in the state after the agent
-/// re-enrolls.
-fn is_revoked(state: &tiercel_state::State, name: &str, agent: &Agent) -> bool {
-    let mut checks = agent.report.checks.iter();
-    let revocation = state.revocations().get(Role::Agent, name);
-
-    checks.any(|check| check.id.is(Check::Revocation))
-        || revocation.is_some_and(|revocation| revocation.at >= agent.last_heartbeat_at)
 }
 
 /// Returns the check that reports a receiver's dead letters, and its reason.

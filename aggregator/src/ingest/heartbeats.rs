@@ -196,7 +196,6 @@ pub(super) fn report(hello: &v1::Hello, heartbeat: &v1::Heartbeat) -> AgentRepor
             .map(check_result)
             .collect(),
         addresses: addresses(heartbeat),
-        is_kubernetes_node: hello.is_kubernetes_node,
     }
 }
 

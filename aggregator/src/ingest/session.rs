@@ -232,7 +232,7 @@ impl Session {
                 biased;
                 Ok(()) = revocations.changed() => if is_revoked(&self.submitter.cluster, &self.peer) {
                     // Record a revoked agent as stopped so that it can rejoin immediately.
-                    self.record_heartbeat(Presence::Stopping(StopCause::Revoked));
+                    self.record_heartbeat(Presence::Stopping(StopCause::Unspecified));
                     return Err(Rejection::Revoked.into());
                 },
                 Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {

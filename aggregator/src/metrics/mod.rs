@@ -180,6 +180,14 @@ fn write_labeled_counters(exposition: &mut Exposition, replicated: &ReplicatedCo
         .iter()
         .map(|(state, count)| (state.name(), count));
     exposition.by_label(names::AGENTS, "state", agents);
+
+    let coverage = replicated.coverage;
+    let hosts = [
+        ("protected", coverage.protected),
+        ("unprotected", coverage.expected - coverage.protected),
+    ];
+    exposition.by_label(names::HOSTS, "state", hosts);
+
     let dropped = counters
         .dropped
         .iter()

@@ -123,6 +123,10 @@ pub(super) const AGENTS: Family = gauge(
     "tiercel_aggregator_agents",
     "Known agents by state (replicated).",
 );
+pub(super) const HOSTS: Family = gauge(
+    "tiercel_aggregator_hosts",
+    "Expected hosts by state: `protected` or `unprotected` (replicated).",
+);
 pub(super) const AGENT_LIMIT_EXCEEDED: Family = counter(
     "tiercel_aggregator_agent_limit_exceeded_total",
     "Heartbeats from agents that could not be registered because the agent limit was reached \

@@ -62,6 +62,7 @@ fn replicated_counters_are_exported() {
     );
     assert_has_line(&text, "tiercel_aggregator_accounting_imbalance 0");
     assert_has_line(&text, "tiercel_aggregator_agents{state=\"offline\"} 2");
+    assert_has_line(&text, "tiercel_aggregator_hosts{state=\"unprotected\"} 2");
     assert_has_line(
         &text,
         "tiercel_aggregator_notifications_pending{receiver=\"audit\",state=\"pending\"} 1",

@@ -92,8 +92,8 @@ pub use exec::Exec;
 pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
 pub use fleet::agents::Presence;
 pub use fleet::agents::{
-    Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents, EventRates,
-    HeartbeatReport, StopCause,
+    Absence, Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents,
+    Coverage, EventRates, HeartbeatReport, StopCause,
 };
 pub use fleet::revocations::{NewRevocation, Revocation, Revocations};
 pub use fleet::rule_bundles::{

@@ -91,8 +91,8 @@ fn only_agents_without_heartbeats_are_reported() {
         drop(killed);
         stopped.shut_down().await;
 
-        let expected = ["offline killed", "stopped stopped"];
-        wait_until("both notifications", || {
+        let expected = ["offline killed"];
+        wait_until("the notification", || {
             (agent_events(&receiver) == expected).then_some(())
         })
         .await;
@@ -104,6 +104,10 @@ fn only_agents_without_heartbeats_are_reported() {
             agent_state(&harness, leader, "killed"),
             Some(AgentState::Offline)
         );
+        assert_eq!(
+            agent_state(&harness, leader, "stopped"),
+            Some(AgentState::Stopped)
+        );
 
         // The leader fails, and `killed` reconnects. The replicated state shows that the agent was
         // offline, so the new leader reports it as back online.
@@ -112,7 +116,7 @@ fn only_agents_without_heartbeats_are_reported() {
             .await
             .unwrap();
         killed.send_heartbeat().await;
-        let expected = ["offline killed", "online killed", "stopped stopped"];
+        let expected = ["offline killed", "online killed"];
         wait_until("the online notification", || {
             (agent_events(&receiver) == expected).then_some(())
         })

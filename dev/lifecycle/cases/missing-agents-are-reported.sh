@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# An agent that never connects or doesn't restart is a warning. Restarts, reboots and hosts that
-# power off stay quiet. This takes four minutes, which is the shortest possible deadline.
+# An agent that never connects or doesn't restart is a warning, and so is a host that powers off.
+# Restarts and reboots stay quiet. This takes four minutes, which is the shortest possible deadline.
 source "$(dirname "$0")/../hosts.sh"
 
 # Writes the same file as the systemd unit's ExecStop command.
@@ -35,23 +35,25 @@ stop_agent 5
 start_agent 5
 stop_agent 6
 expect has_agent 6 stopped
-refute doctor_reports offline
+refute doctor_reports unprotected
 
 step 'only the unmonitored hosts are reported'
 wait_until 300 has_agent 6 offline
 has_agent 2 offline
-expect doctor_reports '2 offline'
+has_agent 4 offline
+expect doctor_reports '3 hosts unprotected'
 for rule in 'agent never connected' 'agent not restarted'; do
   expect has_received chat "$rule"
   prints "$rule" on 1 tiercelctl incidents queue --output json
 done
-for number in 3 4 5; do refute has_received chat "host-$number"; done
+for number in 3 5; do refute has_received chat "host-$number"; done
 
 step 'the blocked agent is degraded but ready'
 on 2 curl --silent --fail localhost:8765/readyz | jq -e '.checks[] | select(.name == "uplink").state == "degraded"'
 
 step 'the warning ends when the agents connect'
 on 2 ip rule delete to 10.0.0.1 dport 5050 blackhole
+start_agent 4
 start_agent 6
 expect has_received chat spooled-alert
 expect on 1 tiercelctl cluster doctor

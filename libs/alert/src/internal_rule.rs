@@ -125,12 +125,10 @@ internal_rules! {
     AgentOffline(Cluster, SILENCEABLE) = "Tiercel internal: agent offline",
     /// A host outside Kubernetes stopped responding.
     NodeUnreachable(Cluster, SILENCEABLE) = "Tiercel internal: node unreachable",
-    /// An agent enrolled but didn't connect.
+    /// A host enrolled or a Kubernetes node was added, but no agent connected from it.
     AgentNeverConnected(Cluster, SILENCEABLE) = "Tiercel internal: agent never connected",
-    /// An agent shut down and didn't come back.
+    /// An agent or its host shut down and didn't come back.
     AgentNotRestarted(Cluster, SILENCEABLE) = "Tiercel internal: agent not restarted",
-    /// Its node powered off, or its certificate was revoked.
-    AgentStopped(Cluster, SILENCEABLE) = "Tiercel internal: agent stopped",
     /// Its certificate is revoked or expired.
     AgentRejected(Cluster, SILENCEABLE) = "Tiercel internal: agent rejected",
     /// A missing agent is back.

@@ -218,6 +218,9 @@ checks! {
     /// invalid, ignored or missing, differs from the
     /// [shared configuration](../tasks/configuration.md#shared-configuration) or needs a restart.
     Config in Config,
+    /// Degraded if the leader has failed five times in a row to list the Kubernetes nodes, so that
+    /// a node without an agent may go unnoticed.
+    NodeList in Config,
     /// Degraded if the files in `http_input_tls` can't be loaded.
     HttpInput in Config,
     /// Degraded if
@@ -256,7 +259,8 @@ checks! {
     /// [slow](../tasks/cluster.md#high-latency-networks), or `cluster doctor` has another
     /// membership warning.
     Members in Members,
-    /// Degraded if agents are offline, or are rejected for a reason other than revocation.
+    /// Degraded if a host is [unprotected](../tasks/agents.md#unprotected-hosts), other than during
+    /// a restart.
     Agents in Agents,
     /// Fails if the last delivery attempt failed, or no member can use the receiver. Degraded if
     /// the leader can't use it, or it has

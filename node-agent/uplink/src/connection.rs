@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::ticker;
-use tiercel_certs::is_service_account_token;
 use tiercel_health::{Check, CheckResult, State};
 use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
@@ -85,10 +84,6 @@ impl Connection {
         address: &str,
         hello: v1::Hello,
     ) -> String {
-        let hello = v1::Hello {
-            is_kubernetes_node: self.is_kubernetes_node(),
-            ..hello
-        };
         let (requests, receiver) = mpsc::channel(COMMANDS_MAX);
         let hello_request = v1::ForwardRequest {
             kind: Some(v1::forward_request::Kind::Hello(hello)),
@@ -136,13 +131,6 @@ impl Connection {
     fn needs_to_join(&self, name: &str) -> bool {
         !has_valid_certificate(&self.tls_files, name)
             && !is_expired_but_renewable(&self.tls_files, name)
-    }
-
-    /// Returns whether the agent runs on a Kubernetes node, judging by whether its join token is a
-    /// service account token.
-    fn is_kubernetes_node(&self) -> bool {
-        let token = self.join.as_ref().map(|join| read_secret(&join.token_file));
-        token.is_some_and(|token| token.is_ok_and(|token| is_service_account_token(&token)))
     }
 
     /// Connects to an aggregator and opens a stream fed by `requests`.

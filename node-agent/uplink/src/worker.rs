@@ -669,7 +669,6 @@ impl Worker {
             generation: self.spool.generation().0,
             kernel_release: self.kernel_release.clone(),
             // Filled in by the connection before it sends the hello.
-            is_kubernetes_node: false,
             capabilities: capability::supported(),
         }
     }

@@ -20,10 +20,25 @@ pub struct Agents {
     pub total: usize,
     /// Number of agents in each state, regardless of the query.
     pub counts: BTreeMap<String, usize>,
+    /// The hosts that are protected, regardless of the query.
+    pub coverage: Coverage,
     /// Total number of events dropped by all agents since they started.
     pub dropped: u64,
     /// The `cursor` parameter for the next page. Absent on the last page.
     pub next_cursor: Option<String>,
+}
+
+/// How many of the expected hosts have a working agent.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct Coverage {
+    /// Number of hosts whose agent is connected and ready.
+    pub protected: usize,
+    /// Number of hosts that should have an agent.
+    pub expected: usize,
+    /// Kubernetes clusters whose nodes can't be listed. Their nodes count only once they have
+    /// enrolled.
+    pub unlisted_clusters: Vec<String>,
 }
 
 /// An agent.
@@ -34,6 +49,8 @@ pub struct Agent {
     pub name: String,
     /// The agent's connection state.
     pub state: AgentState,
+    /// Whether the host joined with an ephemeral token, so that it may power off or vanish.
+    pub ephemeral: bool,
     /// Time of the last heartbeat. Only updated when the agent's state changes.
     pub last_heartbeat_at: String,
     /// The agent's Tiercel version.

@@ -3,6 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::agents::Coverage;
 use crate::string_enum::string_enum;
 
 /// A response header that explains why a downloaded backup can't restore the cluster on its own.
@@ -143,6 +144,8 @@ pub struct HealthReport {
     pub voters: usize,
     /// Number of voters required for a quorum.
     pub quorum: usize,
+    /// The hosts that are protected.
+    pub coverage: Coverage,
     /// Problems that will lead to a failure, and how to fix them.
     pub warnings: Vec<String>,
 }

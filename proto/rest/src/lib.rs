@@ -44,8 +44,8 @@ pub use activity::{
     RunningProcess, RunningProcesses, SearchedHost,
 };
 pub use agents::{
-    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, MissingHost, NewAgent,
-    NewAgentToken, agent_join_command,
+    Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, Coverage, MissingHost,
+    NewAgent, NewAgentToken, agent_join_command,
 };
 pub use alerts::{
     Alert, Alerts, Duplicate, MatchedRoute, Outcome, OutcomeKind, Priority, RouteGroup, RouteTest,

@@ -149,7 +149,7 @@
   DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent", "automountServiceAccountToken: false"]
   StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
   ClusterRole/falco-falco-aggregator:
-    - "rules: [{apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}, {apiGroups: [''], resources: [nodes], verbs: [get]}]}"
+    - "rules: [{apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}, {apiGroups: [''], resources: [nodes], verbs: [get, list]}]}"
 - {values: {fullnameOverride: custom, namespaceOverride: security}, aggregator: ["service_account: security/custom-agent"]}
 # A missing Secret does not keep a member from starting.
 - {values: {aggregator: {secretName: receivers}}, StatefulSet/falco-aggregator: ["optional: true, secretName: receivers"]}

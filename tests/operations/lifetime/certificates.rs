@@ -31,7 +31,7 @@ fn expired_agent_reconnects_only_within_grace_period() {
     site.raise_alert("forgotten", "late-0");
     site.expect_agent("forgotten", "rejected");
     site.run_until("tiercelctl agents show forgotten", "tiercel-agent join");
-    site.expect_warning("2 rejected");
+    site.expect_warning("2 hosts unprotected");
     site.expect_notification("agent rejected");
     let health = site.machine("forgotten").agent_health().unwrap();
     assert!(health.contains("tiercel-agent join"), "{health}");
@@ -46,25 +46,26 @@ fn expired_agent_reconnects_only_within_grace_period() {
 }
 
 #[test]
-fn doctor_warns_about_rejected_agent_unless_revoked() {
+fn revoked_host_is_unprotected_until_it_rejoins_or_is_removed() {
     let Some(mut site) = Site::start(1, Value::Null) else {
         return;
     };
     site.add_agent("web");
     site.run("tiercelctl revoke agent web --reason 'found a miner'");
     site.expect_agent("web", "rejected");
-    site.expect_no_warnings();
+    site.expect_warning("1 host unprotected");
 
     site.run_until(&Site::join_commands("web"), "joined as");
     site.expect_agent("web", "connected");
+    site.expect_no_warnings();
     site.machine("web").shut_down();
 
     site.advance_days(100);
     site.machine("web").power_on();
-    site.expect_warning("1 rejected");
+    site.expect_warning("1 host unprotected");
 
     site.machine("web").shut_down();
-    site.run("tiercelctl revoke agent web");
+    site.run("tiercelctl agents remove web");
     site.expect_no_warnings();
 }
 

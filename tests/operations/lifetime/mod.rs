@@ -8,6 +8,7 @@ mod certificates;
 mod clocks;
 mod disks;
 mod network;
+mod protection;
 mod rejections;
 mod restarts;
 mod site;

@@ -29,16 +29,7 @@ fn unreachable_node_warns_but_offline_agent_pages() {
         site.add_agent(name);
     }
 
-    // Drop all packets on the `vanished` agent's connection, so that the member never sees it
-    // close.
-    let pid = site.machine("vanished").daemon().pid();
-    let ingest = site.address("m1", "ingest");
-    site.run(&format!(
-        "port=$(ss -Htnp dst {ingest} | awk '/pid={pid},/ {{ sub(/.*:/, \"\", $4); print $4 }}')
-         nft \"add table inet test; add chain inet test in {{ type filter hook input priority 0; }}
-              add rule inet test in tcp sport $port drop; add rule inet test in tcp dport $port drop\""
-    ));
-    site.destroy("vanished");
+    site.unplug("vanished");
     site.destroy("killed");
     site.machine("frozen").daemon().pause().unwrap();
 

@@ -203,6 +203,19 @@ impl Site {
         self.members.retain(|member| member != name);
     }
 
+    /// Cuts a node's power and drops its packets, so that `m1` never sees its connection close.
+    /// The test must have its own network namespace.
+    pub(super) fn unplug(&mut self, host: &str) {
+        let pid = self.machine(host).daemon().pid();
+        let ingest = self.address("m1", "ingest");
+        self.run(&format!(
+        "port=$(ss -Htnp dst {ingest} | awk '/pid={pid},/ {{ sub(/.*:/, \"\", $4); print $4 }}')
+         nft \"add table inet test; add chain inet test in {{ type filter hook input priority 0; }}
+              add rule inet test in tcp sport $port drop; add rule inet test in tcp dport $port drop\""
+    ));
+        self.machine(host).cut_power();
+    }
+
     /// Sets up a node that lists only the first member as its aggregator and hasn't joined yet.
     pub(super) fn install_agent(&mut self, name: &str) {
         let file = |file: &str| self.path(name).join(file);

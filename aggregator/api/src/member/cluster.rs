@@ -6,7 +6,7 @@ use futures::future::BoxFuture;
 use tiercel_alert::Text;
 use tiercel_raft::{Cluster, ClusterStatus, Health, ProposeError};
 use tiercel_state::{
-    AgentState, ArchiveProgress, Author, Backlog, Counters, IncidentStatus, LastError,
+    AgentState, ArchiveProgress, Author, Backlog, Counters, Coverage, IncidentStatus, LastError,
     SilenceState, State, StoredAlert, UnixMillis, UserAction, UserActionError,
 };
 
@@ -66,6 +66,7 @@ pub struct ReplicatedCounters {
     pub dead_letters: usize,
     /// Number of agents in each state.
     pub agents: Vec<(AgentState, usize)>,
+    pub coverage: Coverage,
     /// Number of heartbeats from agents that aren't tracked because the agent limit was reached.
     pub agent_limit_exceeded: u64,
     /// Each receiver's most recent error, if any.
@@ -99,6 +100,7 @@ impl ReplicatedCounters {
             waiting_alerts: state.waiting_len(),
             dead_letters: state.dead_letter_count(),
             agents: agents.into(),
+            coverage: state.agents().coverage(),
             agent_limit_exceeded: state.agents().limit_exceeded_count(),
             last_errors: state.last_errors().clone(),
             archives: state

@@ -1,12 +1,14 @@
-//! Queries Kubernetes to find out which node a pod runs on and whether a node still exists.
+//! Queries Kubernetes to find out which node a pod runs on and which nodes need an agent.
 //!
 //! The audit agent moves between nodes, so its service account stands in for its Node object.
+
+use std::collections::BTreeMap;
 
 use anyhow::ensure;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tiercel_aggregator_config::{KubernetesSettings, ServiceAccount};
-use tiercel_alert::split_cluster;
+use tiercel_alert::{split_cluster, with_cluster};
 use tiercel_http_client::{HttpClient, StatusCode, read_text};
 use tiercel_state::UnixMillis;
 
@@ -21,10 +23,47 @@ const NODE_NAME_KEY: &str = "authentication.kubernetes.io/node-name";
 /// can't change its own node's taints.
 const REMOVAL_TAINTS: [&str; 2] = ["ToBeDeletedByClusterAutoscaler", "karpenter.sh/disrupted"];
 
+/// The label that operators set to `true` on nodes that need no agent.
+pub const EXEMPT_LABEL: &str = "tiercel-exempt";
+
+/// Labels of nodes that need no agent. The chart keeps the agents off the virtual nodes too.
+const EXEMPTING_LABELS: [(&str, &str); 4] = [
+    (EXEMPT_LABEL, "true"),
+    ("kubernetes.io/os", "windows"),
+    ("eks.amazonaws.com/compute-type", "fargate"),
+    ("type", "virtual-kubelet"),
+];
+
+/// A Node object takes about 15 KB.
+const NODES_PER_PAGE: &str = "250";
+
+/// Whether a node needs an agent.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum NodeStatus {
+    NeedsAgent,
+    /// The node's labels say that it needs no agent, or can't run one.
+    Exempt,
+    /// The node doesn't exist or is being removed.
+    Removed,
+}
+
 /// A client for the API server configured in `agent_ca.kubernetes`.
 #[derive(Debug)]
 pub struct Kubernetes {
     settings: KubernetesSettings,
+}
+
+#[derive(Debug, Deserialize)]
+struct NodePage {
+    items: Vec<Node>,
+    metadata: PageMetadata,
+}
+
+#[derive(Debug, Deserialize)]
+struct PageMetadata {
+    /// Empty on the last page.
+    #[serde(default, rename = "continue")]
+    next_page: String,
 }
 
 /// The subset of a Node object that we need.
@@ -38,6 +77,9 @@ struct Node {
 #[derive(Debug, Deserialize)]
 #[serde(rename_all = "camelCase")]
 struct Metadata {
+    name: String,
+    #[serde(default)]
+    labels: BTreeMap<String, String>,
     creation_timestamp: String,
     deletion_timestamp: Option<String>,
 }
@@ -51,6 +93,22 @@ struct NodeSpec {
 #[derive(Debug, Deserialize)]
 struct Taint {
     key: String,
+}
+
+impl Node {
+    fn status(&self) -> NodeStatus {
+        let mut taints = self.spec.taints.iter();
+        let mut labels = self.metadata.labels.iter();
+        if self.metadata.deletion_timestamp.is_some()
+            || taints.any(|taint| REMOVAL_TAINTS.contains(&&*taint.key))
+        {
+            NodeStatus::Removed
+        } else if labels.any(|(key, value)| EXEMPTING_LABELS.contains(&(key, value))) {
+            NodeStatus::Exempt
+        } else {
+            NodeStatus::NeedsAgent
+        }
+    }
 }
 
 impl Kubernetes {
@@ -112,18 +170,39 @@ impl Kubernetes {
         Ok(Some(UnixMillis(time.as_millisecond().try_into()?)))
     }
 
-    /// Returns whether an agent's node was removed from this cluster, or is being removed.
-    pub async fn is_node_removed(&self, agent: &str) -> anyhow::Result<bool> {
+    /// Returns the status of an agent's node. An agent of another cluster is always needed.
+    pub async fn node_status(&self, agent: &str) -> anyhow::Result<NodeStatus> {
         let (name, cluster) = split_cluster(agent);
         if cluster != self.cluster() {
-            return Ok(false);
+            return Ok(NodeStatus::NeedsAgent);
         }
+        let node = self.node(name).await?;
+        Ok(node.map_or(NodeStatus::Removed, |node| node.status()))
+    }
 
-        Ok(self.node(name).await?.is_none_or(|node| {
-            let mut taints = node.spec.taints.iter();
-            node.metadata.deletion_timestamp.is_some()
-                || taints.any(|taint| REMOVAL_TAINTS.contains(&&*taint.key))
-        }))
+    /// Returns the agent name for each node that needs an agent.
+    pub async fn nodes_that_need_agents(&self) -> anyhow::Result<Vec<String>> {
+        let client = self.client()?;
+        let mut names = Vec::new();
+        let mut next_page = String::new();
+        loop {
+            let mut url = client.endpoint_url("api/v1/nodes");
+            url.query_pairs_mut()
+                .append_pair("limit", NODES_PER_PAGE)
+                .append_pair("continue", &next_page);
+            let response = client.send(client.get(url)).await?;
+            let page: NodePage = serde_json::from_str(&read_text(response).await?)?;
+
+            for node in page.items {
+                if node.status() == NodeStatus::NeedsAgent {
+                    names.push(with_cluster(&node.metadata.name, self.cluster()));
+                }
+            }
+            next_page = page.metadata.next_page;
+            if next_page.is_empty() {
+                return Ok(names);
+            }
+        }
     }
 
     async fn node(&self, name: &str) -> anyhow::Result<Option<Node>> {

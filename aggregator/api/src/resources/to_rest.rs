@@ -3,7 +3,7 @@
 use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
+    AgentState, Agents, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
     LoginMethod, NotificationInfo, NotificationState, SenderKind, SilenceState, rfc3339,
 };
 use tiercel_tls::ClientRole;
@@ -123,6 +123,16 @@ pub(crate) fn rejection_reason(reason: RejectionReason) -> rest::RejectionReason
         RejectionReason::Json => rest::RejectionReason::Json,
         RejectionReason::Alert => rest::RejectionReason::Alert,
         RejectionReason::NotStored => rest::RejectionReason::NotStored,
+    }
+}
+
+pub(crate) fn coverage(agents: &Agents) -> rest::Coverage {
+    let coverage = agents.coverage();
+    let unlisted = agents.unlisted_clusters().into_iter();
+    rest::Coverage {
+        protected: coverage.protected,
+        expected: coverage.expected,
+        unlisted_clusters: unlisted.map(str::to_owned).collect(),
     }
 }
 

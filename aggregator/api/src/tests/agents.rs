@@ -59,6 +59,7 @@ async fn lists_agents_needing_attention_first() {
     if let Command::UpdateAgents(AgentUpdates { updates, .. }) = &mut command {
         let change = AgentChange::Missed {
             previous_state: AgentState::Connected,
+            absence: tiercel_state::Absence::Offline,
         };
         updates.push(AgentUpdate {
             agent: "d".into(),

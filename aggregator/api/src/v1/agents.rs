@@ -132,6 +132,7 @@ pub(crate) async fn list(
         response.counts = AgentState::ALL
             .map(|state| (state.name().to_owned(), count_in_state(cluster, state)))
             .into();
+        response.coverage = to_rest::coverage(cluster.agents());
         response.dropped = cluster
             .agents()
             .iter()
@@ -208,6 +209,7 @@ fn to_rest_agent(
     rest::Agent {
         name: name.to_owned(),
         state: to_rest::agent_state(agent.state),
+        ephemeral: agent.is_ephemeral,
         last_heartbeat_at: rfc3339(agent.last_heartbeat_at),
         version: report.version.to_string(),
         kernel: report.kernel.to_string(),

@@ -24,6 +24,7 @@ use crate::auth::Principal;
 use crate::blocking::run_blocking;
 use crate::resources::audit;
 use crate::resources::sensitive_requests::report_sensitive_request;
+use crate::resources::to_rest;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError, BackupFile, ClusterKeys};
@@ -456,7 +457,9 @@ pub(crate) async fn doctor(
     let mut warnings = [&report.warnings[..], &api.notes].concat();
     warnings.extend(external_url_warning);
     let now = api.view.now();
+    let mut coverage = tiercel_rest::Coverage::default();
     api.view.read(&mut |state| {
+        coverage = to_rest::coverage(state.agents());
         warnings.extend(agent_release_warning(state));
         warnings.extend(agent_restart_warning(state));
         warnings.extend(orphaned_token_warnings(state, now));
@@ -472,6 +475,7 @@ pub(crate) async fn doctor(
         members: members.collect(),
         voters: report.voters.len(),
         quorum: report.quorum,
+        coverage,
         warnings,
     }))
 }

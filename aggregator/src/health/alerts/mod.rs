@@ -82,6 +82,12 @@ impl Outage {
         }
     }
 
+    /// Returns whether the check was reported as unhealthy, and is known to still be in that state.
+    fn is_lasting(&self) -> bool {
+        let is_observed = self.rounds_in_state > 0;
+        is_observed && self.reported_state != State::Ok && self.reported_state == self.current.state
+    }
+
     /// Returns the result with the state to report, which ignores changes that aren't due yet.
     fn to_report(&self) -> CheckResult {
         let mut result = self.current.clone();
@@ -188,6 +194,19 @@ impl Outages {
 
     /// Returns an alert for each component with a change that is due.
     pub(super) fn alerts(&self, now: UnixMillis) -> Vec<(Alert, ReportedOutage)> {
+        self.alerts_about(Outage::is_due, now)
+    }
+
+    /// Returns an alert for each component that is still unhealthy after it was reported.
+    pub(super) fn lasting_alerts(&self, now: UnixMillis) -> Vec<(Alert, ReportedOutage)> {
+        self.alerts_about(Outage::is_lasting, now)
+    }
+
+    fn alerts_about(
+        &self,
+        is_selected: fn(&Outage) -> bool,
+        now: UnixMillis,
+    ) -> Vec<(Alert, ReportedOutage)> {
         let mut by_component: BTreeMap<_, Vec<&Outage>> = BTreeMap::new();
         for ((owner, id), outage) in &self.0 {
             let key = (owner, id.component_name());
@@ -196,7 +215,7 @@ impl Outages {
 
         by_component
             .into_iter()
-            .filter_map(|((owner, _), outages)| report(owner, &outages, now))
+            .filter_map(|((owner, _), outages)| report(owner, &outages, is_selected, now))
             .collect()
     }
 
@@ -209,10 +228,15 @@ impl Outages {
     }
 }
 
-/// Returns the alert for one component's outages, if any of them is due.
-fn report(owner: &Owner, outages: &[&Outage], now: UnixMillis) -> Option<(Alert, ReportedOutage)> {
-    let due = outages.iter().filter(|outage| outage.is_due());
-    let changed: Vec<&CheckResult> = due.map(|outage| &outage.current).collect();
+/// Returns the alert for one component's outages, if any of them is selected.
+fn report(
+    owner: &Owner,
+    outages: &[&Outage],
+    is_selected: fn(&Outage) -> bool,
+    now: UnixMillis,
+) -> Option<(Alert, ReportedOutage)> {
+    let selected = outages.iter().filter(|outage| is_selected(outage));
+    let changed: Vec<&CheckResult> = selected.map(|outage| &outage.current).collect();
     if changed.is_empty() {
         return None;
     }

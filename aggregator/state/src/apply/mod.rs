@@ -11,6 +11,7 @@ pub(crate) mod delivery_log;
 mod exec_users;
 mod explain;
 mod join_tokens;
+mod lasting;
 mod messages;
 mod notify;
 #[cfg(test)]
@@ -488,19 +489,23 @@ impl State {
 
     fn update_agents(&mut self, agent_updates: AgentUpdates, effects: &mut Vec<Effect>) {
         self.advance_time(agent_updates.at, effects);
+        let leader = Author::new(AuthorKind::Member, "leader");
         for update in agent_updates.updates {
+            let name = update.agent.clone();
             if update.change == AgentChange::NodeRemoved {
-                let author = Author::new(AuthorKind::Member, "leader");
-                let note = "Kubernetes removed the node";
-                if self
-                    .remove_agent(&update.agent, &author, note, effects)
-                    .is_err()
-                {
+                let note = "the Kubernetes node no longer needs an agent";
+                if self.remove_agent(&name, &leader, note, effects).is_err() {
                     continue;
                 }
             }
+
+            let is_expected = |state: &Self| state.agents.get(&name).map(|agent| agent.is_expected);
+            let was_expected = is_expected(self);
             if let Some(alert) = self.agents.apply(update) {
                 self.accept_direct(Item::Alert(alert), &agent_updates.policy, effects);
+            }
+            if (was_expected, is_expected(self)) == (Some(true), Some(false)) {
+                self.resolve_outages(&name, &leader, "the ephemeral host has gone", effects);
             }
         }
         // A rollout may have been waiting on an agent that just stopped.

@@ -57,7 +57,7 @@ impl State {
             let state = agent.state.name();
             let last_heartbeat_at = agent.last_heartbeat_at;
             let version = &agent.report.version;
-            let notified = if agent.is_reported_down {
+            let notified = if agent.absence.is_some() {
                 ", notified"
             } else {
                 ""

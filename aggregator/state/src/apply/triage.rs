@@ -148,8 +148,6 @@ impl State {
         self.publish_changes(&recovered, None, effects);
     }
 
-    /// Removes an agent and resolves its outage incidents, which would otherwise stay open forever.
-    /// Security incidents, including stolen certificate incidents, stay open.
     pub(super) fn remove_agent(
         &mut self,
         agent: &Text,
@@ -160,7 +158,19 @@ impl State {
         self.agents
             .remove(agent, self.now)
             .ok_or(UserActionError::NotFound)?;
+        self.resolve_outages(agent, author, note, effects);
+        Ok(())
+    }
 
+    /// Resolves the outage incidents of an agent that won't come back, which would otherwise stay
+    /// open forever. Security incidents, including stolen certificate incidents, stay open.
+    pub(super) fn resolve_outages(
+        &mut self,
+        agent: &Text,
+        author: &Author,
+        note: &str,
+        effects: &mut Vec<Effect>,
+    ) {
         let outages: Vec<SeenIncident> = self
             .incidents
             .iter()
@@ -174,11 +184,9 @@ impl State {
             })
             .map(|incident| incident.as_seen())
             .collect();
-        if !outages.is_empty() {
-            let decision = Decision::Resolve(None);
-            self.apply_decision(&outages, &decision, &note.into(), author, effects)?;
-        }
-        Ok(())
+        // This fails only if there are no such incidents.
+        let decision = Decision::Resolve(None);
+        drop(self.apply_decision(&outages, &decision, &note.into(), author, effects));
     }
 
     /// Prunes data from incidents that ended by `time`, then refreshes the status of all messages.

@@ -245,12 +245,6 @@ impl State {
             reason: new.reason,
             token_hashes,
         };
-        let change = self
-            .revocations
-            .add(new.role, new.name.clone(), revocation)?;
-        if new.role == Role::Agent {
-            self.agents.mark_revoked(&new.name);
-        }
-        Ok(change)
+        self.revocations.add(new.role, new.name, revocation)
     }
 }

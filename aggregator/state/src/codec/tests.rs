@@ -494,6 +494,7 @@ fn type_layouts() -> String {
         AgentState,
         crate::Seen,
         crate::StopCause,
+        crate::Absence,
         crate::Presence,
         AgentChange,
         LoggedSubject,

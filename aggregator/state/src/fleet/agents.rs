@@ -1,14 +1,17 @@
 //! The agent registry, which tracks each agent's status, last heartbeat and connection state.
 //!
+//! A host is *expected* until someone removes it, unless it is ephemeral and has gone. An expected
+//! host without a working agent is *unprotected*.
+//!
 //! Most heartbeats aren't written to the Raft log. The leader collects them and proposes only the
 //! changes. See the aggregator's `agents` module.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
-use tiercel_alert::Text;
-use tiercel_health::CheckResult;
+use tiercel_alert::{Text, split_cluster};
+use tiercel_health::{CheckResult, Component};
 
 use crate::alert::StoredAlert;
 use crate::policy::Policy;
@@ -18,11 +21,8 @@ use crate::time::UnixMillis;
 /// are only counted.
 pub(crate) const AGENTS_MAX: usize = 100_000;
 
-/// How long an agent stays registered after its node powers off. Nodes are often short-lived.
-const STOPPED_RETENTION_MS: u64 = 24 * 3_600_000;
-
-/// How long an offline or rejected agent stays registered, unless an operator removes it.
-const OFFLINE_RETENTION_MS: u64 = 30 * 24 * 3_600_000;
+/// How long an agent stays registered while its host isn't expected.
+const UNEXPECTED_RETENTION_MS: u64 = 24 * 3_600_000;
 
 /// How long an agent's removal is remembered. This exceeds the certificate lifetime plus the
 /// longest renewal grace period.
@@ -56,8 +56,6 @@ pub struct AgentReport {
     pub checks: Vec<CheckResult>,
     /// The node's IP addresses, used to trace a login back to the node it came from.
     pub addresses: Vec<Text>,
-    /// Whether the agent runs in the same Kubernetes cluster as the aggregators.
-    pub is_kubernetes_node: bool,
 }
 
 /// A heartbeat received by a member.
@@ -100,8 +98,21 @@ pub enum StopCause {
     Unspecified,
     Reboot,
     PowerOff,
-    /// The agent's certificate was revoked.
-    Revoked,
+}
+
+/// What the cluster reported about an agent that isn't connected.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Absence {
+    /// The agent exited or is hung, although its node may be running.
+    Offline,
+    /// The entire node stopped responding, as if it had lost power.
+    Unreachable,
+    /// No agent has ever sent a heartbeat from the host.
+    NeverConnected,
+    /// The agent didn't come back after a clean shutdown.
+    NotRestarted,
+    /// The agent's certificate is revoked or expired.
+    Rejected,
 }
 
 /// Connection state of an agent.
@@ -124,9 +135,9 @@ pub enum AgentState {
     Offline,
     /// The agent is trying to connect, but its certificate is revoked or expired.
     Rejected,
-    /// The agent has enrolled, and still has time to send its first heartbeat.
+    /// The host has enrolled or was added to Kubernetes, and its agent still has time to connect.
     Pending,
-    /// The agent announced a clean shutdown.
+    /// The agent announced a clean shutdown, or its ephemeral host has gone.
     Stopped,
     /// The agent is sending heartbeats.
     Connected,
@@ -157,8 +168,16 @@ pub struct Agent {
     /// has usually sent later ones. For a rejected agent, this is the time of a recent connection
     /// attempt. For an agent that has never connected, it is the enrollment time.
     pub last_heartbeat_at: UnixMillis,
-    /// Whether receivers were notified that the agent is down.
-    pub is_reported_down: bool,
+    /// Whether the host should have a working agent. False for an ephemeral host that has gone,
+    /// and for an unregistered agent whose certificate was rejected.
+    pub is_expected: bool,
+    /// Whether the host joined with an ephemeral token.
+    pub is_ephemeral: bool,
+    /// Whether the host is a node of the aggregators' own Kubernetes cluster. Only Kubernetes can
+    /// vouch for that, because deleting a node ends the need for its agent.
+    pub is_kubernetes_node: bool,
+    /// Set from the time that the agent is reported as down until its next heartbeat.
+    pub absence: Option<Absence>,
     /// Set while the agent is stopped.
     pub stop_cause: Option<StopCause>,
     /// Last reported status.
@@ -180,21 +199,45 @@ impl Agent {
         Self {
             state,
             last_heartbeat_at,
-            is_reported_down: false,
+            is_expected: true,
+            is_ephemeral: false,
+            is_kubernetes_node: false,
+            absence: None,
             stop_cause: None,
             report,
             rates: None,
         }
     }
 
-    /// Returns whether the agent's absence is a problem. A Kubernetes node needs an agent until
-    /// Kubernetes removes the node, whatever the agent claims.
-    pub fn should_be_running(&self) -> bool {
-        match self.stop_cause {
-            None | Some(StopCause::Unspecified | StopCause::Reboot) => true,
-            Some(StopCause::PowerOff) => self.report.is_kubernetes_node,
-            Some(StopCause::Revoked) => false,
+    fn set_state(&mut self, state: AgentState, last_heartbeat_at: UnixMillis) {
+        self.state = state;
+        self.last_heartbeat_at = last_heartbeat_at;
+        self.stop_cause = None;
+    }
+
+    /// Returns whether the agent is connected, and none of its failures make it unready.
+    pub fn is_protecting(&self) -> bool {
+        let components = Component::merge(&self.report.checks);
+        self.state == AgentState::Connected && !components.iter().any(Component::blocks_readiness)
+    }
+
+    /// Returns whether the host is expected, and its agent has had its time to connect but isn't
+    /// connected.
+    pub fn is_overdue(&self) -> bool {
+        self.is_expected && matches!(self.state, AgentState::Offline | AgentState::Rejected)
+    }
+
+    /// Returns whether an agent has ever connected from the host.
+    pub fn was_monitored(&self) -> bool {
+        match self.absence {
+            None => self.state != AgentState::Pending,
+            Some(absence) => absence != Absence::NeverConnected,
         }
+    }
+
+    /// Returns whether the host may power off or vanish without being missed.
+    fn may_leave(&self) -> bool {
+        self.is_ephemeral && !self.is_kubernetes_node
     }
 
     /// Returns the rates between the stored report and a new report taken at time `at`.
@@ -249,12 +292,25 @@ pub enum AgentChange {
         /// The agent's state when the leader detected the timeout. The update is ignored if the
         /// state has changed since then.
         previous_state: AgentState,
+        absence: Absence,
     },
+    /// The update's alert repeats an earlier report, and is raised only if the agent is still
+    /// overdue.
+    StillOverdue,
     /// A member rejected a disconnected agent's certificate. The [`CheckResult`] gives the reason and
     /// how to fix the problem.
     Rejected(CheckResult),
-    /// Kubernetes removed the node, so the agent is removed too.
+    /// Kubernetes lists a node that needs an agent.
+    NodeListed,
+    /// The Kubernetes node no longer needs an agent, so the agent is removed.
     NodeRemoved,
+}
+
+/// How many of the expected hosts have a working agent.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct Coverage {
+    pub protected: usize,
+    pub expected: usize,
 }
 
 /// All registered agents.
@@ -274,6 +330,25 @@ impl Agents {
     /// Iterates over all agents by name.
     pub fn iter(&self) -> impl Iterator<Item = (&Text, &Agent)> {
         self.by_name.iter()
+    }
+
+    pub fn coverage(&self) -> Coverage {
+        let expected = || self.by_name.values().filter(|agent| agent.is_expected);
+        Coverage {
+            protected: expected().filter(|agent| agent.is_protecting()).count(),
+            expected: expected().count(),
+        }
+    }
+
+    /// Returns the named Kubernetes clusters that have agents, but whose nodes the aggregators
+    /// can't list. The coverage omits their nodes that never had an agent.
+    pub fn unlisted_clusters(&self) -> BTreeSet<&str> {
+        let mut clusters = BTreeSet::from_iter(self.iter().map(|(name, _)| split_cluster(name).1));
+        for (name, _) in self.iter().filter(|(_, agent)| agent.is_kubernetes_node) {
+            clusters.remove(split_cluster(name).1);
+        }
+        clusters.remove("");
+        clusters
     }
 
     /// Returns whether the agent limit has been reached.
@@ -296,15 +371,14 @@ impl Agents {
     /// state, so that enrolling again can't postpone or clear a warning.
     pub(crate) fn enroll(&mut self, name: Text, is_kubernetes_node: bool, now: UnixMillis) {
         match self.by_name.get(&name) {
-            Some(agent) if agent.should_be_running() => {}
+            Some(agent) if agent.is_expected => {}
             None if self.is_full() => self.limit_exceeded_count += 1,
             Some(_) | None => {
-                let report = AgentReport {
+                let agent = Agent {
                     is_kubernetes_node,
-                    ..AgentReport::default()
+                    ..Agent::new(AgentState::Pending, now, AgentReport::default())
                 };
-                self.by_name
-                    .insert(name, Agent::new(AgentState::Pending, now, report));
+                self.by_name.insert(name, agent);
             }
         }
     }
@@ -318,16 +392,6 @@ impl Agents {
             agent.state = AgentState::Pending;
             agent.last_heartbeat_at = now;
             agent.report.checks.clear();
-        }
-    }
-
-    /// Stops waiting for a pending or stopped agent, which can no longer connect.
-    pub(crate) fn mark_revoked(&mut self, name: &str) {
-        if let Some(agent) = self.by_name.get_mut(name)
-            && matches!(agent.state, AgentState::Pending | AgentState::Stopped)
-        {
-            agent.state = AgentState::Stopped;
-            agent.stop_cause = Some(StopCause::Revoked);
         }
     }
 
@@ -346,14 +410,10 @@ impl Agents {
         }
     }
 
-    /// Removes agents that have been disconnected for a long time, and prunes old removal records.
+    /// Removes the hosts that haven't been expected for a day, and prunes old removal records.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
-        self.by_name.retain(|_, agent| match agent.state {
-            AgentState::Connected | AgentState::Pending => true,
-            AgentState::Stopped => now.since_ms(agent.last_heartbeat_at) < STOPPED_RETENTION_MS,
-            AgentState::Offline | AgentState::Rejected => {
-                now.since_ms(agent.last_heartbeat_at) < OFFLINE_RETENTION_MS
-            }
+        self.by_name.retain(|_, agent| {
+            agent.is_expected || now.since_ms(agent.last_heartbeat_at) < UNEXPECTED_RETENTION_MS
         });
 
         // Keep at most `AGENTS_MAX` removals, evicting the oldest.
@@ -373,74 +433,105 @@ impl Agents {
             change,
             alert,
         } = update;
-        let is_full = self.is_full();
-        let existing = self.by_name.get_mut(&name);
+        let Some(agent) = self.by_name.get_mut(&name) else {
+            return self.register(name, last_heartbeat_at, change, alert);
+        };
+        let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
 
-        match (change, existing) {
-            (AgentChange::Heartbeat(report), Some(agent)) => {
-                let was_reported_down = agent.is_reported_down;
-                let last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
-                let rates = agent.rates_until(&report, last_heartbeat_at);
-                *agent = Agent {
-                    rates,
-                    ..Agent::new(AgentState::Connected, last_heartbeat_at, report)
-                };
-                alert.filter(|_| was_reported_down)
-            }
-            (AgentChange::Heartbeat(_) | AgentChange::Rejected(_), None) if is_full => {
-                self.limit_exceeded_count += 1;
-                None
-            }
-            (AgentChange::Heartbeat(report), None) => {
-                let agent = Agent::new(AgentState::Connected, last_heartbeat_at, report);
-                self.by_name.insert(name, agent);
-                None
+        match change {
+            AgentChange::Heartbeat(report) => {
+                agent.rates = agent.rates_until(&report, last_heartbeat_at);
+                agent.set_state(AgentState::Connected, last_heartbeat_at);
+                agent.is_expected = true;
+                agent.report = report;
+                agent.absence.take().and(alert)
             }
 
             // An attacker with an old, stolen certificate must not affect a connected agent's
             // entry.
-            (AgentChange::Rejected(_), Some(agent)) if agent.state == AgentState::Connected => None,
-            (AgentChange::Rejected(reason), existing) => {
-                let is_newly_rejected = existing
-                    .as_ref()
-                    .is_none_or(|agent| agent.state != AgentState::Rejected);
-                let report = AgentReport {
-                    checks: vec![reason],
-                    ..existing
-                        .map(|agent| agent.report.clone())
-                        .unwrap_or_default()
-                };
-                let agent = Agent {
-                    is_reported_down: true,
-                    ..Agent::new(AgentState::Rejected, last_heartbeat_at, report)
-                };
-                self.by_name.insert(name, agent);
+            AgentChange::Rejected(reason) if agent.state != AgentState::Connected => {
+                let is_newly_rejected = agent.state != AgentState::Rejected;
+                agent.set_state(AgentState::Rejected, last_heartbeat_at);
+                agent.absence = Some(Absence::Rejected);
+                agent.report.checks = vec![reason];
+                agent.rates = None;
                 alert.filter(|_| is_newly_rejected)
             }
-
-            // The caller already removed the agent.
-            (AgentChange::NodeRemoved, _) => alert,
-            (AgentChange::Stopped(cause), Some(agent)) if agent.state == AgentState::Connected => {
-                agent.state = AgentState::Stopped;
+            AgentChange::Stopped(cause) if agent.state == AgentState::Connected => {
+                agent.set_state(AgentState::Stopped, last_heartbeat_at);
                 agent.stop_cause = Some(cause);
-                agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
+                agent.is_expected = !(cause == StopCause::PowerOff && agent.may_leave());
                 None
             }
-
-            (AgentChange::Missed { previous_state }, Some(agent))
-                if agent.state == previous_state
-                    && (!agent.is_reported_down || agent.state == AgentState::Pending) =>
-            {
-                if agent.should_be_running() {
-                    agent.state = AgentState::Offline;
-                    agent.stop_cause = None;
+            AgentChange::Missed {
+                previous_state,
+                absence,
+            } if agent.state == previous_state && agent.is_expected && !agent.is_overdue() => {
+                if absence == Absence::Unreachable && agent.may_leave() {
+                    agent.set_state(AgentState::Stopped, last_heartbeat_at);
+                    agent.is_expected = false;
+                    return None;
                 }
-                agent.last_heartbeat_at = last_heartbeat_at.max(agent.last_heartbeat_at);
-                agent.is_reported_down = true;
+                agent.set_state(AgentState::Offline, last_heartbeat_at);
+                agent.absence = Some(absence);
                 alert
             }
-            (AgentChange::Stopped(_) | AgentChange::Missed { .. }, Some(_) | None) => None,
+            AgentChange::StillOverdue => alert.filter(|_| agent.is_overdue()),
+            AgentChange::NodeListed => {
+                agent.is_kubernetes_node = true;
+                agent.is_expected |= agent.state == AgentState::Rejected;
+                None
+            }
+            AgentChange::Rejected(_)
+            | AgentChange::Stopped(_)
+            | AgentChange::Missed { .. }
+            | AgentChange::NodeRemoved => None,
         }
+    }
+
+    /// Applies an update to an agent that isn't registered.
+    fn register(
+        &mut self,
+        name: Text,
+        at: UnixMillis,
+        change: AgentChange,
+        alert: Option<StoredAlert>,
+    ) -> Option<StoredAlert> {
+        let (agent, alert) = match change {
+            AgentChange::Heartbeat(report) => (Agent::new(AgentState::Connected, at, report), None),
+            AgentChange::NodeListed => {
+                let agent = Agent {
+                    is_kubernetes_node: true,
+                    ..Agent::new(AgentState::Pending, at, AgentReport::default())
+                };
+                (agent, None)
+            }
+            // Whoever holds a removed agent's certificate must not be able to make it expected.
+            AgentChange::Rejected(reason) => {
+                let report = AgentReport {
+                    checks: vec![reason],
+                    ..AgentReport::default()
+                };
+                let agent = Agent {
+                    is_expected: false,
+                    absence: Some(Absence::Rejected),
+                    ..Agent::new(AgentState::Rejected, at, report)
+                };
+                (agent, alert)
+            }
+            // The caller has just removed the agent.
+            AgentChange::NodeRemoved => return alert,
+            AgentChange::Stopped(_) | AgentChange::Missed { .. } | AgentChange::StillOverdue => {
+                return None;
+            }
+        };
+
+        if self.is_full() {
+            self.limit_exceeded_count += 1;
+            return None;
+        }
+        self.by_name.insert(name, agent);
+        alert
     }
 }
 
@@ -450,17 +541,14 @@ mod tests {
 
     #[test]
     fn rates_cover_the_time_between_two_reports() {
+        let report = AgentReport {
+            events: 1_000,
+            dropped: 10,
+            ..AgentReport::default()
+        };
         let agent = |state, rates| Agent {
-            state,
-            last_heartbeat_at: UnixMillis(10_000),
-            is_reported_down: false,
-            stop_cause: None,
-            report: AgentReport {
-                events: 1_000,
-                dropped: 10,
-                ..AgentReport::default()
-            },
             rates,
+            ..Agent::new(state, UnixMillis(10_000), report.clone())
         };
 
         let check = |agent: &Agent, events: u64, at: u64, expected: Option<(u64, u64)>| {

@@ -361,6 +361,13 @@ impl Silences {
         Some(silence)
     }
 
+    /// Returns whether [`Self::suppress`] would find a silence.
+    pub(crate) fn covers_alert(&self, alert: &StoredAlert, now: UnixMillis) -> bool {
+        let has_other_hosts = false;
+        can_be_silenced(&alert.sender, &alert.rule)
+            && self.covers(&Labels::from_alert(alert), has_other_hosts, now)
+    }
+
     /// Returns whether an active silence matches a finding in a notification. If the finding also
     /// occurred on other hosts, only host-independent silences apply.
     pub(crate) fn covers_entry(

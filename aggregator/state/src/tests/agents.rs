@@ -67,43 +67,29 @@ fn offline_agent_is_reported_once() {
     );
 }
 
-/// A stopped agent (web-2) expires after a day, an offline agent (web-3) expires after 30 days, and
-/// a connected agent (web-1) never expires. Expiry runs at most hourly, so each deadline gets two
-/// ticks more than an hour apart. `remove-agent` probes whether the agent still exists.
+/// `remove-agent` probes whether the agent still exists.
 #[test]
-fn disconnected_agents_eventually_expire() {
+fn missing_hosts_are_expected_until_they_are_removed() {
     check(
         "
         0s heartbeat web-1
         0s heartbeat web-2
-        0s heartbeat web-3
-        1s stopped web-2
-        1s missed web-3 connected
-        86300s tick
-        90002s tick
-        90003s remove-agent web-2
-        2592100s tick
-        2595800s tick
-        2595801s remove-agent web-3
-        2595802s remove-agent web-1
+        1s stopped web-1
+        1s missed web-2 connected
+        40000000s tick
+        40000001s remove-agent web-1
+        40000001s remove-agent web-2
         ",
         expect![[r#"
             0s heartbeat web-1
             0s heartbeat web-2
-            0s heartbeat web-3
-            1s stopped web-2
-            1s missed web-3 connected
+            1s stopped web-1
+            1s missed web-2 connected
               enqueued for hook
               1 offline notified hook
-            86300s tick
-            90002s tick
-            90003s remove-agent web-2
-              rejected: not found: no object with this name or ID
-            2592100s tick
-            2595800s tick
-            2595801s remove-agent web-3
-              rejected: not found: no object with this name or ID
-            2595802s remove-agent web-1
+            40000000s tick
+            40000001s remove-agent web-1
+            40000001s remove-agent web-2
         "#]],
     );
 }

@@ -8,6 +8,7 @@ mod conversations;
 mod groups;
 mod handovers;
 mod incidents;
+mod lasting;
 mod notification_history;
 mod outbox;
 mod pipeline;
@@ -311,7 +312,10 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
             update_agents(
                 at,
                 args[0],
-                AgentChange::Missed { previous_state },
+                AgentChange::Missed {
+                    previous_state,
+                    absence: Absence::Offline,
+                },
                 "offline",
             )
         }
@@ -331,8 +335,12 @@ pub(crate) fn command(at: UnixMillis, verb: &str, args: &[&str]) -> Command {
 }
 
 fn update_agents(at: UnixMillis, agent: &str, change: AgentChange, rule: &str) -> Command {
-    let alert = alert(&format!("agent/{rule}+{agent}"), "hook");
-    let alert = StoredAlert {
+    agent_update(at, agent, change, agent_alert(agent, rule, "hook"))
+}
+
+fn agent_alert(agent: &str, rule: &str, receivers: &str) -> StoredAlert {
+    let alert = alert(&format!("agent/{rule}+{agent}"), receivers);
+    StoredAlert {
         origin: tiercel_alert::Origin {
             kind: OriginKind::Component,
             ..alert.origin.clone()
@@ -345,8 +353,10 @@ fn update_agents(at: UnixMillis, agent: &str, change: AgentChange, rule: &str) -
             Priority::Warning
         },
         ..alert
-    };
+    }
+}
 
+fn agent_update(at: UnixMillis, agent: &str, change: AgentChange, alert: StoredAlert) -> Command {
     let update = AgentUpdate {
         agent: agent.into(),
         last_heartbeat_at: at,

@@ -146,9 +146,14 @@ impl NotificationLogEntry {
         now: UnixMillis,
         cancellations: u32,
     ) -> bool {
+        now < self.expires_at && self.covers(priority, cancellations)
+    }
+
+    /// Returns whether the notification wasn't canceled, and had at least this priority.
+    pub(crate) fn covers(&self, priority: Priority, cancellations: u32) -> bool {
         let was_canceled = self
             .cancellations
             .is_some_and(|logged| logged != cancellations);
-        now < self.expires_at && !priority.is_above(self.priority) && !was_canceled
+        !priority.is_above(self.priority) && !was_canceled
     }
 }

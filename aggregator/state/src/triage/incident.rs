@@ -235,6 +235,11 @@ impl Incident {
                 .any(|entry| matches!(entry.event, IncidentEvent::Decided { .. }))
     }
 
+    /// Returns whether an incident that has ended did so within the last hour.
+    pub(crate) fn has_recently_ended(&self, now: UnixMillis) -> bool {
+        now.since_ms(self.ends_at) < QUIET_PERIOD_MS
+    }
+
     /// Returns whether a user resolved the incident as a true positive.
     pub fn is_confirmed(&self) -> bool {
         self.classification == Some(Classification::TruePositive)

@@ -56,7 +56,8 @@ const CHANGES_MAX: usize = 4_096;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Incidents {
     by_id: PersistentMap<AlertId, Arc<Incident>>,
-    /// Each origin's latest incident. Entries linger for up to an hour after the incident ends.
+    /// Each origin's latest incident. Entries linger for up to an hour after the incident ends, or
+    /// for one to two hours if the origin is a component.
     latest_by_origin: PersistentMap<OriginKey, AlertId>,
     quotas: Quotas,
     /// Number of incidents that got a [`fallback_id`] because their first alert's ID was taken.
@@ -117,6 +118,11 @@ impl Incidents {
         self.latest_by_origin.get(origin).copied()
     }
 
+    /// Returns whether the sender is within its quota.
+    pub(crate) fn has_room_for(&self, sender: &Sender) -> bool {
+        self.quotas.has_room(sender, LIMITS.for_sender(sender))
+    }
+
     /// Adds a response record to an incident's log, provided that the agent is within its quota.
     pub(crate) fn log_response(
         &mut self,
@@ -127,9 +133,7 @@ impl Incidents {
     ) {
         // An expired incident doesn't count against any quota, so it must not grow.
         let accepts_record = |incident: &Arc<Incident>| incident.status != IncidentStatus::Expired;
-        if !self.get(id).is_some_and(accepts_record)
-            || !self.quotas.has_room(agent, LIMITS.for_sender(agent))
-        {
+        if !self.get(id).is_some_and(accepts_record) || !self.has_room_for(agent) {
             return;
         }
 
@@ -195,8 +199,7 @@ impl Incidents {
         let ongoing = self.ongoing(alert.origin.key, now);
         let is_within_rule_limit =
             ongoing.is_none_or(|incident| !incident.is_flooded_by(&sender, &alert.rule));
-        let has_room =
-            is_within_rule_limit && self.quotas.has_room(&sender, LIMITS.for_sender(&sender));
+        let has_room = is_within_rule_limit && self.has_room_for(&sender);
         if has_room || ongoing.is_some_and(|incident| incident.has_occurrence(alert)) {
             return None;
         }
@@ -336,11 +339,15 @@ impl Incidents {
     pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
         self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
+        let is_over = |incident: &Incident| match incident.origin.kind {
+            OriginKind::Component => incident.ends_at <= now && !incident.has_recently_ended(now),
+            _ => incident.ends_at <= now,
+        };
         let ended_origins: Vec<OriginKey> = self
             .latest_by_origin
             .iter()
+            .filter(|(_, id)| self.get(**id).is_none_or(|incident| is_over(incident)))
             .map(|(origin, _)| *origin)
-            .filter(|origin| self.ongoing(*origin, now).is_none())
             .collect();
         for origin in ended_origins {
             self.latest_by_origin.remove(origin);

@@ -32,6 +32,17 @@ fn details(report: &HealthReport) -> Vec<String> {
         ));
     }
 
+    let coverage = &report.coverage;
+    lines.push(format!(
+        "{} of {} hosts protected",
+        coverage.protected, coverage.expected
+    ));
+    for cluster in &coverage.unlisted_clusters {
+        lines.push(format!(
+            "note: the nodes of cluster {cluster} can't be listed, so only those that enrolled count"
+        ));
+    }
+
     if report.warnings.is_empty() {
         lines.push("no warnings".to_owned());
     }
@@ -121,6 +132,7 @@ mod tests {
             lines[4..],
             [
                 "quorum: any 2 of the 2 voters",
+                "0 of 0 hosts protected",
                 "warning: member 2 is unreachable: connection refused"
             ]
         );

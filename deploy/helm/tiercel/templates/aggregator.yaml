@@ -253,10 +253,10 @@ spec:
   {{- fail "aggregator.config, falcosidekick, sidekickService, uiService, ingress and httpRoute have no effect with aggregator.replicas=0" }}
 {{- end }}
 
-{{- /* Lets the aggregators verify agent tokens and check that nodes still exist. Pass true to also allow writing policy reports. */}}
+{{- /* Lets the aggregators verify agent tokens and find the nodes that need an agent. Pass true to also allow writing policy reports. */}}
 {{- define "tiercel.aggregatorRules" -}}
 - {apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}
-- {apiGroups: [""], resources: [nodes], verbs: [get]}
+- {apiGroups: [""], resources: [nodes], verbs: [get, list]}
 {{- if . }}
 - {apiGroups: [wgpolicyk8s.io], resources: [policyreports, clusterpolicyreports], verbs: [create]}
 - apiGroups: [wgpolicyk8s.io]

@@ -70,9 +70,9 @@ export function describeState(agent: Agent, state: AgentState, fleetVersion: str
     case "outdated":
       return `Most agents run version ${fleetVersion}`;
     case "pending":
-      return "Enrolled, but not connected yet";
+      return "Waiting for the agent to connect";
     case "stopped":
-      return "Clean shutdown";
+      return agent.ephemeral ? "Clean shutdown, or the ephemeral host has gone" : "Clean shutdown";
     case "healthy":
       return "";
   }

@@ -54,7 +54,6 @@ export function Coverage() {
   const status = clusterStatus.value;
 
   const dropped = agents?.dropped ?? 0;
-  const total = Object.values(agents?.counts ?? {}).reduce((sum, number) => sum + number, 0);
   const pending = receivers?.reduce((sum, receiver) => sum + receiver.pending, 0) ?? 0;
   // ISO timestamps sort chronologically as strings.
   const oldest = receivers?.flatMap(({ oldest_at }) => oldest_at ?? []).sort()[0];
@@ -66,16 +65,24 @@ export function Coverage() {
       <dl class="facts">
         {agents && (
           <>
-            <dt>Agents connected</dt>
+            <dt>Hosts protected</dt>
             <dd>
-              {total > 0 ? (
-                `${count(agents.counts.connected ?? 0)} of ${count(total)}`
+              {agents.coverage.expected > 0 ? (
+                `${count(agents.coverage.protected)} of ${count(agents.coverage.expected)}`
               ) : (
                 <a class="warn" href={href("/agents")}>
                   Add an agent
                 </a>
               )}
             </dd>
+            {agents.coverage.unlisted_clusters.length > 0 && (
+              <>
+                <dt>Nodes not listed</dt>
+                <dd title="In these clusters, only nodes that have enrolled are counted.">
+                  {sanitize(agents.coverage.unlisted_clusters.join(", "))}
+                </dd>
+              </>
+            )}
             <AgentsInState label="Offline" state="offline" agents={agents} />
             <AgentsInState label="Rejected" state="rejected" agents={agents} />
             <AgentsInState label="Failed" state="failed" agents={connected} />
