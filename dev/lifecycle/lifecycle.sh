@@ -150,7 +150,7 @@ lose_all_members() {
 restore() {
   step "6. Restore a new cluster from the backup"
   use_member 2
-  run "old/tiercel-aggregator restore last.backup --config aggregator-2/aggregator.yaml"
+  run "old/tiercel-aggregator restore --resume last.backup --config aggregator-2/aggregator.yaml"
   start aggregator-2 "old/tiercel-aggregator run --config aggregator-2/aggregator.yaml"
   run "tiercelctl cluster wait"
   note "Notifications pending in the backup may already have been delivered, so they were dead-lettered."

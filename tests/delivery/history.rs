@@ -262,7 +262,7 @@ fn single_member_reports_lost_alerts_and_restores_them_from_backup() {
     fs::remove_dir_all(member.data_dir()).unwrap();
     let mut restore = Command::new(binary("tiercel-aggregator").unwrap());
     restore
-        .arg("restore")
+        .args(["restore", "--resume"])
         .arg(backup)
         .arg("--config")
         .arg(fixture.scratch.join("aggregator-1/aggregator.yaml"));

@@ -99,6 +99,7 @@ mod cases {
         only_member_changes_its_address,
         receivers_are_confined,
         renamed_pager_resolves_its_pages,
+        restored_copy_sends_nothing_until_resumed,
         root_ignores_planted_links,
         single_sign_on_after_init,
         state_is_private,

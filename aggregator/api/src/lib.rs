@@ -114,6 +114,19 @@ impl Api {
         }
     }
 
+    /// Handlers that contact a receiver directly, rather than through the outbox, call this first.
+    fn ensure_not_on_hold(&self) -> Result<(), ApiError> {
+        let mut is_on_hold = false;
+        self.view.read(&mut |state| is_on_hold = state.is_on_hold());
+        if is_on_hold {
+            return Err(ApiError::Rejected {
+                message: "the restored cluster is on hold, so it sends nothing".to_owned(),
+                hint: tiercel_rest::ON_HOLD_HINT.to_owned(),
+            });
+        }
+        Ok(())
+    }
+
     /// Looks up alerts by ID and appends the ones that match `filter` to `found`. Checks the local
     /// history before the search backend, because the history gets new alerts sooner and doesn't
     /// depend on an external database. This function blocks.

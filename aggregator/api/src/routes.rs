@@ -508,6 +508,13 @@ fn cluster() -> Vec<Endpoint> {
         ),
         route(
             POST,
+            "/cluster/resume",
+            "Resume restored cluster",
+            ManageMembers,
+            cluster::resume,
+        ),
+        route(
+            POST,
             "/cluster/confirm-time",
             "Confirm time",
             ManageMembers,

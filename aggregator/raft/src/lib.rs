@@ -72,7 +72,9 @@ pub use protocol::types::{InvalidAddress, Member, MemberId, TypeConfig, check_ad
 pub use quorum::majority;
 pub use recovery::backup::{BackupError, Manifest, verify_backup};
 pub use recovery::encryption::{Backup, BackupRecipients, CA_FILES, DecryptError, RecipientError};
-pub use recovery::{Losses, RestoreError, RestoreOptions, RestoreSummary, recover, restore};
+pub use recovery::{
+    Losses, RestoreError, RestoreMode, RestoreOptions, RestoreSummary, recover, restore,
+};
 pub use service::{
     AgentQueryHandler, DeliveryHandler, HistoryRequestHandler, PeerHandlers, PeerRequestError,
     SecretRequestHandler,

@@ -84,6 +84,11 @@ impl AgentMonitor {
     }
 
     async fn tick(&mut self) -> Result<(), ProposeError> {
+        // Agents can't connect, so they would all be reported as offline when the hold ends.
+        if self.cluster.is_on_hold() {
+            return Ok(());
+        }
+
         match self.cluster.ensure_leader() {
             Ok(_) => self.commit_updates().await,
             Err(ProposeError::NotLeader {

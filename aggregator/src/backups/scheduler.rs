@@ -203,9 +203,10 @@ impl BackupScheduler {
             .max()
     }
 
-    /// The leader writes the backups, because it has the latest state.
+    /// The leader writes the backups, because it has the latest state. A cluster on hold may have
+    /// the original cluster's backup directory mounted.
     fn is_backup_writer(&self) -> bool {
-        self.cluster.status().leader == Some(self.cluster.member_id())
+        self.cluster.status().leader == Some(self.cluster.member_id()) && !self.cluster.is_on_hold()
     }
 
     fn is_due(&self, now: UnixMillis) -> bool {

@@ -14,7 +14,8 @@ use tiercel_aggregator_config::{Config, DEFAULT_PATH, sync};
 use tiercel_cli::Generate;
 use tiercel_cli::logging::{self, LogFormat};
 use tiercel_proto::error::Chain;
-use tiercel_raft::{Failure, Losses, MemberId};
+use tiercel_raft::{Failure, Losses, MemberId, RestoreMode};
+use tiercel_rest::ON_HOLD_HINT;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -63,7 +64,8 @@ enum Command {
     /// Join a cluster using a token from `tiercelctl cluster add`, read from standard input
     Join(JoinArguments),
     /// Create a new single-member cluster from a backup. The data directory must be empty. A new
-    /// host is set up as with `init`, which requires an encrypted backup
+    /// host is set up as with `init`, which requires an encrypted backup. Without --resume, the
+    /// cluster is on hold: it sends nothing and refuses agents, so you can rehearse safely
     Restore(RestoreArguments),
     /// Create a new single-member cluster from this aggregator's data after a permanent loss of
     /// quorum
@@ -124,6 +126,10 @@ struct RestoreArguments {
     /// File containing the age secret key for an encrypted backup
     #[arg(long, value_name = "FILE")]
     identity: Option<PathBuf>,
+    /// Take the original cluster's place: accept its agents, notify its receivers and write its
+    /// scheduled backups. The original members must be stopped
+    #[arg(long)]
+    resume: bool,
     /// File written by `tiercelctl cluster backup` or a scheduled backup
     backup: PathBuf,
 }
@@ -214,17 +220,29 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
     // Read the files first, because only root may be able to.
     let source = recovery::Source::read(&arguments.backup, arguments.identity.as_deref())?;
     let address = arguments.address.as_deref();
+    let mode = if arguments.resume {
+        RestoreMode::Resume
+    } else {
+        RestoreMode::Hold
+    };
 
     let config_file = &arguments.config.config;
     if config_file == Path::new(DEFAULT_PATH) && !config_file.exists() {
-        return setup::restore(source, address);
+        setup::restore(source, address, mode)?;
+    } else {
+        let config = arguments.config.load_as_data_dir_owner()?;
+        let summary = recovery::restore(&config, &source, address, mode)?;
+        source.warn_about_different_ca(&config.tls.ca);
+        source.warn_about_missing_secrets();
+        println!("{}", recovery::describe(&summary));
     }
 
-    let config = arguments.config.load_as_data_dir_owner()?;
-    let summary = recovery::restore(&config, &source, address)?;
-    source.warn_about_different_ca(&config.tls.ca);
-    source.warn_about_missing_secrets();
-    println!("{}", recovery::describe(&summary));
+    if mode == RestoreMode::Hold {
+        println!(
+            "\nwarning: the restored cluster is on hold, so it sends nothing and refuses agents; \
+             {ON_HOLD_HINT}"
+        );
+    }
     Ok(())
 }
 

@@ -12,7 +12,9 @@ use tiercel_aggregator::app::{
 use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::{Config, SecretFiles, read_retention};
 use tiercel_history::{CopySummary, History, Retention};
-use tiercel_raft::{Backup, Losses, Member, MemberId, RestoreOptions, RestoreSummary, wall_clock};
+use tiercel_raft::{
+    Backup, Losses, Member, MemberId, RestoreMode, RestoreOptions, RestoreSummary, wall_clock,
+};
 use tiercel_state::{Author, AuthorKind};
 
 use super::address::with_port;
@@ -92,6 +94,7 @@ pub(super) fn restore(
     config: &Config,
     source: &Source,
     host: Option<&str>,
+    mode: RestoreMode,
 ) -> anyhow::Result<RestoreSummary> {
     prepare_data_dir(config)?;
 
@@ -101,7 +104,7 @@ pub(super) fn restore(
         set_clock_back: true,
         ..restore_options(config, config.member_id.unwrap_or(FIRST_MEMBER_ID), host)?
     };
-    let summary = tiercel_raft::restore(&options, &source.path, &source.backup.state)
+    let summary = tiercel_raft::restore(&options, mode, &source.path, &source.backup.state)
         .context("failed to restore")?;
 
     let uploads = SecretFiles::new(&config.data_dir);

@@ -181,6 +181,9 @@ impl<M: Members> ArchiveWorker<M> {
             self.remove_activity_component();
             return Ok(POLL_INTERVAL);
         };
+        if self.cluster.is_on_hold() {
+            return Ok(POLL_INTERVAL);
+        }
         if self.caught_up_term != Some(term) {
             // A new leader must first apply the cursors that previous leaders have committed.
             self.cluster

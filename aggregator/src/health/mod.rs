@@ -14,6 +14,7 @@ use tiercel_config::pluralize;
 use tiercel_health::{Check, CheckId, Component, LOSS_WARNING_DURATION, OnFailure, State};
 use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
+use tiercel_rest::ON_HOLD_HINT;
 use tiercel_state::{
     Admission, Agent, AgentState, Batch, Command, Item, Numbering, ReportedOutage, Sender,
     StoredAlert, UnixMillis,
@@ -88,6 +89,7 @@ impl Monitor {
             "tiercel_aggregator_panics_total",
         )
         .increment(self.cluster.components().report_panics());
+        self.update_hold();
         self.update_history();
         self.update_agents();
         if let Some(warning) = self
@@ -212,6 +214,16 @@ impl Monitor {
             pluralize(unprotected, "host")
         );
         components.set(Check::Agents, State::Degraded, &reason);
+    }
+
+    fn update_hold(&self) {
+        let components = self.cluster.components();
+        if !self.cluster.is_on_hold() {
+            return components.retain(|id| !id.is(Check::Hold));
+        }
+        let reason =
+            format!("the restored cluster sends nothing and refuses agents; {ON_HOLD_HINT}");
+        components.set(Check::Hold, State::Failed, &reason);
     }
 
     fn update_history(&mut self) {

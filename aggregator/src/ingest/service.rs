@@ -8,6 +8,7 @@ use std::time::Duration;
 use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request as HttpRequest, State};
+use axum::middleware::{Next, from_fn_with_state};
 use axum::response::Response as HttpResponse;
 use axum::routing::post;
 use tiercel_api::{AgentCa, IssueError, IssueTimes};
@@ -15,6 +16,7 @@ use tiercel_history::Replica;
 use tiercel_http_server::{CloseWatcher, Limits, Protocol, Server};
 use tiercel_proto::v1;
 use tiercel_proto::v1::ingest_server::SERVICE_NAME;
+use tiercel_rest::ON_HOLD_HINT;
 use tiercel_tls::{Credentials, PENDING_MAX, Role, ServerTls, peer};
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
@@ -88,6 +90,7 @@ pub fn serve(
         .route(&format!("/{SERVICE_NAME}/RenewCertificate"), post(renew))
         .route(&format!("/{SERVICE_NAME}/Probe"), post(probe))
         .fallback(unknown_method)
+        .layer(from_fn_with_state(service.clone(), refuse_while_on_hold))
         .with_state(service);
 
     // Let expired certificates through the handshake so that they can be renewed. The RPCs check
@@ -111,6 +114,19 @@ struct Service {
     history: Replica<Peers>,
     agent_ca: Option<Arc<AgentCa>>,
     stop: CancellationToken,
+}
+
+/// An agent that connected would take orders from this cluster and never return to the original.
+async fn refuse_while_on_hold(
+    State(service): State<Arc<Service>>,
+    request: HttpRequest,
+    next: Next,
+) -> HttpResponse {
+    if service.submitter.cluster.is_on_hold() {
+        let message = format!("the restored cluster is on hold; {ON_HOLD_HINT}");
+        return Status::unavailable(message).into_http();
+    }
+    next.run(request).await
 }
 
 async fn forward(State(service): State<Arc<Service>>, request: HttpRequest) -> HttpResponse {

@@ -88,4 +88,6 @@ pub enum UserAction {
     /// Gives someone access to the cluster's keys and raises an alert.
     HandOverKeys(Box<KeyHandover>),
     ChangeWatches(WatchChange),
+    /// Ends a restored cluster's [hold](crate::State::is_on_hold), if any.
+    ResumeCluster,
 }

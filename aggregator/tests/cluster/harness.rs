@@ -23,7 +23,7 @@ use tiercel_notify::Receivers;
 use tiercel_ports::free_address;
 use tiercel_raft::{
     Cluster, ClusterConfig, Leadership, Losses, Member, MemberId, Operation, PeerHandlers,
-    RestoreError, RestoreOptions, RestoreSummary, SnapshotTriggers,
+    RestoreError, RestoreMode, RestoreOptions, RestoreSummary, SnapshotTriggers,
 };
 use tiercel_state::{AlertSink, Author, AuthorKind, Policy, Record, Route, State};
 use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
@@ -487,7 +487,7 @@ impl Harness {
             author: ada(),
             set_clock_back: false,
         };
-        tiercel_raft::restore(&options, "backup".as_ref(), backup).unwrap();
+        tiercel_raft::restore(&options, RestoreMode::Resume, "backup".as_ref(), backup).unwrap();
     }
 
     /// Creates a new cluster from one stopped member's data.

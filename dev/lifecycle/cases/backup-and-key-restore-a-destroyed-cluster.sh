@@ -74,7 +74,7 @@ expect_failure 'not a regular file' restore saved.backup --identity "$tmp_dir/ba
 rm saved.history/link
 
 step 'the backup and its key restore the cluster'
-restore saved.backup --identity "$tmp_dir/backup.key"
+restore saved.backup --identity "$tmp_dir/backup.key" --resume
 start 4
 for path in uploaded-secret installed-secret; do expect has_received $path during-the-outage; done
 prints before-the-disaster on 4 tiercelctl alerts list --output json

@@ -31,7 +31,7 @@ step 'a restore keeps the new address'
 on 1 tiercelctl cluster backup /var/lib/backup
 stop 1
 on 1 sh -ec 'chown tiercel /var/lib/backup; rm -r /var/lib/tiercel/aggregator/*'
-as_service_user tiercel-aggregator restore /var/lib/backup
+as_service_user tiercel-aggregator restore --resume /var/lib/backup
 start 1
 expect on 1 tiercelctl cluster wait
 create_host 3

@@ -35,6 +35,8 @@ pub enum ComponentKind {
     Retention,
     /// Check the backup directory.
     Backups,
+    /// Run `tiercelctl cluster resume`, unless this is a rehearsal.
+    Hold,
     /// Tune the noisy rule.
     Incidents,
     /// Run `tiercelctl cluster doctor`.
@@ -131,6 +133,8 @@ impl ComponentKind {
             // Each missing agent has its own alert. A short history can last for weeks and
             // shouldn't page anyone.
             Self::Agents | Self::Retention => spec.alert_after = None,
+            // The alert couldn't be delivered until the hold had ended.
+            Self::Hold => spec.alert_after = None,
             // Long enough to restart or add a member.
             Self::Members => spec.alert_after = Some(Duration::from_mins(3)),
             // A process in a crash loop doesn't stay up for long.
@@ -252,6 +256,8 @@ checks! {
     /// been no backup for two intervals, the backup is missing alerts or secrets, or backups were
     /// turned off in the last day.
     Backups in Backups,
+    /// Fails while a restored cluster is [on hold](../tasks/backup.md#rehearse-a-restore).
+    Hold in Hold,
     /// Degraded if a sender has exhausted its [incident quota](incidents.md#floods), or open
     /// incidents were evicted (marked `expired`) in the last day.
     Incidents in Incidents,
@@ -360,7 +366,7 @@ impl Check {
     pub fn is_cluster_wide(self) -> bool {
         matches!(
             self,
-            Self::ClusterTime | Self::Members | Self::Agents | Self::Receiver
+            Self::ClusterTime | Self::Hold | Self::Members | Self::Agents | Self::Receiver
         )
     }
 }

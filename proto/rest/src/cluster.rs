@@ -6,6 +6,9 @@ use serde::{Deserialize, Serialize};
 use crate::agents::Coverage;
 use crate::string_enum::string_enum;
 
+/// What to do about a restored cluster that is on hold.
+pub const ON_HOLD_HINT: &str = "if it replaces the original cluster and this isn't a rehearsal, run `tiercelctl cluster resume`";
+
 /// A response header that explains why a downloaded backup can't restore the cluster on its own.
 pub const BACKUP_WARNING_HEADER: &str = "tiercel-backup-warning";
 

@@ -57,7 +57,7 @@ pub use bundles::{
 pub use cluster::{
     AuditEntry, AuditLog, Author, AuthorKind, BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime,
     HealthReport, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions,
-    NewMember, Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    NewMember, ON_HOLD_HINT, Replacement, Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{

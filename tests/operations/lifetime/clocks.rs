@@ -153,7 +153,7 @@ fn restoring_old_backup_warns_and_leaves_backups_intact() {
 
     site.advance_clocks(45 * DAY);
     let restored = site.run(&format!(
-        "tiercel-aggregator restore {backup} --config m1/config.yaml"
+        "tiercel-aggregator restore --resume {backup} --config m1/config.yaml"
     ));
     assert!(restored.contains("`history.retention_time`"), "{restored}");
     site.run("echo > restored");

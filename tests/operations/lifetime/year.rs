@@ -179,7 +179,7 @@ impl Year {
         machine.config["listen"] = listen;
         machine.write_config();
 
-        let restore = "tiercel-aggregator restore --config m7/config.yaml";
+        let restore = "tiercel-aggregator restore --resume --config m7/config.yaml";
         self.site.run(&format!("{restore} {backup}"));
         self.site.start_members();
         self.site

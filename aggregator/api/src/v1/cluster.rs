@@ -227,6 +227,19 @@ pub(crate) async fn finalize_upgrade(
     run_operation(&principal, &api, Operation::FinalizeUpgrade).await
 }
 
+/// Ends a restored cluster's hold, so that it takes the original cluster's place.
+pub(crate) async fn resume(
+    principal: Principal,
+    State(api): State<Arc<Api>>,
+) -> Result<Json<ClusterChange>, ApiError> {
+    audit::apply_user_action(&api, &principal, UserAction::ResumeCluster).await?;
+    Ok(Json(ClusterChange {
+        message: "the cluster accepts agents and sends notifications".to_owned(),
+        member: None,
+        token: None,
+    }))
+}
+
 /// Confirms that the members' clocks are correct after a clock jump, so that cluster time and
 /// retention use the new time immediately.
 pub(crate) async fn confirm_time(

@@ -103,6 +103,7 @@ pub(crate) async fn resend(
     Json(selection): Json<DeadLetterSelection>,
 ) -> Result<Json<rest::ResendResult>, ApiError> {
     api.operations.catch_up().await?;
+    api.ensure_not_on_hold()?;
     let mut selected = select(&api, &selection)?;
     add_requested_alerts(&api, &selection, &mut selected);
     ensure_ids_found(&selection, &selected)?;

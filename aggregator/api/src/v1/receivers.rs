@@ -63,6 +63,7 @@ pub(crate) async fn test(
     principal: Principal,
     Path(name): Path<String>,
 ) -> Result<Json<rest::ReceiverTest>, ApiError> {
+    api.ensure_not_on_hold()?;
     let config = api.config.get();
     if config.receivers.notifier(&name).is_none() && !config.receivers.is_unavailable(&name) {
         return Err(ApiError::NotFound {

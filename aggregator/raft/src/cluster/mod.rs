@@ -335,8 +335,8 @@ impl Cluster {
                 request.cluster,
                 cluster,
             ) {
-                // Our cluster was restored or recovered from the requester's.
-                (_, Some(theirs), _) if membership.descends_from(theirs) => {
+                // Our cluster was restored or recovered from the requester's, and has replaced it.
+                (_, Some(theirs), _) if membership.descends_from(theirs) && !state.is_on_hold() => {
                     MembershipStatus::Superseded
                 }
                 (_, Some(theirs), Some(ours)) if theirs != ours => MembershipStatus::OtherCluster,
@@ -354,6 +354,11 @@ impl Cluster {
     /// Returns the replicated counters as of the last entry applied on this member.
     pub fn counters(&self) -> Counters {
         self.read(|state| state.counters().clone())
+    }
+
+    /// Returns whether the cluster is [on hold](State::is_on_hold).
+    pub fn is_on_hold(&self) -> bool {
+        self.read(State::is_on_hold)
     }
 
     /// Reads the state. No entries can be applied in the meantime, so `read_state` must be quick.

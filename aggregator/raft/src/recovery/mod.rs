@@ -49,6 +49,15 @@ pub struct RestoreOptions {
     pub set_clock_back: bool,
 }
 
+/// What a restored cluster does when it starts.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RestoreMode {
+    /// It stays [on hold](tiercel_state::State::is_on_hold) until an operator resumes it.
+    Hold,
+    /// It takes the original cluster's place.
+    Resume,
+}
+
 /// Summary of the new cluster.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RestoreSummary {
@@ -153,6 +162,7 @@ pub enum RestoreError {
 )]
 pub fn restore(
     options: &RestoreOptions,
+    mode: RestoreMode,
     file: &Path,
     state: &[u8],
 ) -> Result<RestoreSummary, RestoreError> {
@@ -168,6 +178,7 @@ pub fn restore(
         source,
     })?;
 
+    contents.state.set_on_hold(mode == RestoreMode::Hold);
     let pending_notifications = contents.state.move_pending_to_dead_letters();
     let snapshots = SnapshotDir::open(&options.data_dir.join(SNAPSHOT_DIR))?;
     let summary = create_cluster(options, &snapshots, contents, "restore")?;

@@ -10,7 +10,7 @@ use std::path::Path;
 
 use anyhow::{Context as _, ensure};
 use tiercel_aggregator_config::{Config, DEFAULT_DATA_DIR, DEFAULT_PATH};
-use tiercel_raft::{CA_FILES, verify_backup};
+use tiercel_raft::{CA_FILES, RestoreMode, verify_backup};
 
 use super::host::{
     Member, NewHost, PRIVATE_MODE, PUBLIC_MODE, SECRETS_DIR, cert_path, local_api, write,
@@ -22,7 +22,11 @@ use crate::cli::recovery::{self, Source};
 /// Root owns the secrets that operators install, and the service reads them through its group.
 const SECRET_MODE: u32 = 0o640;
 
-pub(in crate::cli) fn restore(mut source: Source, address: Option<&str>) -> anyhow::Result<()> {
+pub(in crate::cli) fn restore(
+    mut source: Source,
+    address: Option<&str>,
+    mode: RestoreMode,
+) -> anyhow::Result<()> {
     let old_hosts = old_hosts(&source)?;
     ensure!(
         source.backup.ca_files.len() == CA_FILES.len(),
@@ -35,15 +39,15 @@ pub(in crate::cli) fn restore(mut source: Source, address: Option<&str>) -> anyh
     let waiter = Waiter::new()?;
     let new_host = NewHost::prepare()?;
     for (name, content) in &source.backup.ca_files {
-        let mode = if name.ends_with(".pem") {
+        let permissions = if name.ends_with(".pem") {
             PUBLIC_MODE
         } else {
             PRIVATE_MODE
         };
-        write(&cert_path(name), str::from_utf8(content)?, mode)?;
+        write(&cert_path(name), str::from_utf8(content)?, permissions)?;
     }
     new_host.issue_certificates(&member)?;
-    restore_data(&mut source, &member)?;
+    restore_data(&mut source, &member, mode)?;
 
     for (path, secret) in &source.backup.secrets {
         install_secret(path, secret, &new_host)
@@ -97,7 +101,7 @@ fn choose_host(address: Option<&str>, old_hosts: &[String]) -> anyhow::Result<St
     Ok(address.to_owned())
 }
 
-fn restore_data(source: &mut Source, member: &Member) -> anyhow::Result<()> {
+fn restore_data(source: &mut Source, member: &Member, mode: RestoreMode) -> anyhow::Result<()> {
     let config = Config::parse(Path::new(DEFAULT_PATH), &member.config(), [])?;
 
     // The history opens its files by path, so give it a copy that can't contain planted links.
@@ -108,7 +112,7 @@ fn restore_data(source: &mut Source, member: &Member) -> anyhow::Result<()> {
         *history = copy;
     }
 
-    recovery::restore(&config, source, Some(&member.host))?;
+    recovery::restore(&config, source, Some(&member.host), mode)?;
     if let Some(copy) = source.history.take() {
         fs::remove_dir_all(copy)?;
     }

@@ -132,6 +132,9 @@ impl NotificationInfo {
 impl State {
     /// Returns the receiver's notifications that are ready to be claimed, most severe first.
     pub fn due(&self, receiver: &Text, now: UnixMillis, count_max: usize) -> Vec<NotificationId> {
+        if self.is_on_hold {
+            return Vec::new();
+        }
         self.outbox.due(receiver, now).take(count_max).collect()
     }
 
@@ -285,6 +288,10 @@ impl State {
         ids: &[NotificationId],
         effects: &mut Vec<Effect>,
     ) -> Vec<(NotificationId, u32)> {
+        if self.is_on_hold {
+            return Vec::new();
+        }
+
         let mut granted = Vec::with_capacity(ids.len());
         for id in ids {
             let existed = self.outbox.get(*id).is_some();

@@ -125,6 +125,7 @@ pub struct State {
 
     // The cluster and its users.
     pub(super) membership: Membership,
+    is_on_hold: bool,
     pub(super) config: ConfigVersions,
     pub(super) accounts: Accounts,
     audit_log: AuditLog,

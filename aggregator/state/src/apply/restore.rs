@@ -79,6 +79,19 @@ impl State {
         );
     }
 
+    /// Returns whether this cluster was restored from a backup and hasn't been resumed. The original
+    /// cluster may still be running, so this one must not act in its place: it delivers nothing,
+    /// writes no scheduled backups, and leaves the original's agents and members alone.
+    pub fn is_on_hold(&self) -> bool {
+        self.is_on_hold
+    }
+
+    /// Sets the hold while restoring a backup. In a running cluster, only
+    /// [`UserAction::ResumeCluster`](crate::UserAction::ResumeCluster) changes it.
+    pub fn set_on_hold(&mut self, is_on_hold: bool) {
+        self.is_on_hold = is_on_hold;
+    }
+
     /// Rewinds the state's clock to `now` after a bad clock advanced it. Also clamps the timestamps
     /// in the tables, so that nothing is scheduled for the far future.
     fn set_clock_back(&mut self, now: UnixMillis) {

@@ -128,6 +128,11 @@ impl State {
                 };
                 Change::new(action, "all nodes", "", "")
             }
+            UserAction::ResumeCluster if !self.is_on_hold => return Ok(()),
+            UserAction::ResumeCluster => {
+                self.is_on_hold = false;
+                Change::new("resume cluster", "cluster", "on hold", "")
+            }
             UserAction::ChangeWatches(change) => self.watches.apply(change, now)?,
             UserAction::HandOverKeys(handover) => {
                 match self.hand_over_keys(*handover, &author, effects)? {

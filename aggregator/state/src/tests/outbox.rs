@@ -328,6 +328,25 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
 }
 
 #[test]
+fn cluster_on_hold_keeps_its_notifications_until_it_is_resumed() {
+    let mut state = State::default();
+    state.set_on_hold(true);
+    run_line(&mut state, "0s direct a->chat", &mut String::new());
+    let at = state.now();
+
+    assert_eq!(state.due(&"chat".into(), at, usize::MAX), []);
+    let claim = state.apply(command(at, "claim", &["1"]));
+    assert_eq!(claim.reply, Reply::Claimed(Vec::new()));
+
+    state.apply(Command::UserAction {
+        at,
+        author: ada(),
+        action: UserAction::ResumeCluster,
+    });
+    assert_eq!(deliver_due(&mut state, "chat", None).len(), 1);
+}
+
+#[test]
 fn restored_dead_letters_are_never_evicted() {
     let (mut state, mut output) = (State::default(), String::new());
     let limit = crate::delivery::dead_letters::DEAD_LETTERS_MAX;

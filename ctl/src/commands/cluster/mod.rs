@@ -96,6 +96,9 @@ pub(crate) enum ClusterCommand {
         /// Backup file.
         file: PathBuf,
     },
+    /// End a restored cluster's hold, so that it accepts agents, notifies receivers and writes
+    /// scheduled backups. The original members must be stopped. Don't run this in a rehearsal.
+    Resume,
     /// Check the quorum and each member's latency, clock, disk, certificate and version. Exits with
     /// status 1 if there are warnings.
     Doctor,
@@ -164,6 +167,7 @@ pub(crate) async fn run(
         }
 
         // These commands modify the cluster and share a response type.
+        ClusterCommand::Resume => client.post("/api/v1/cluster/resume", &Empty {}).await?,
         ClusterCommand::FinalizeUpgrade => {
             let path = "/api/v1/cluster/finalize-upgrade";
             client.post(path, &Empty {}).await?
