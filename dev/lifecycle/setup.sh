@@ -87,8 +87,8 @@ expect_failure 'receiver.*log' on 1 tiercelctl receiver remove log
 step 'unrouted receivers and unreadable secrets are reported'
 on 1 tiercelctl config show >config.yaml
 sed 's/^receivers:$/&\n  - {name: forgotten, stdout: {}}/' config.yaml | on 1 tiercelctl config apply -
-expect doctor_reports 'receiver `forgotten` gets no alerts because no route uses it'
-expect check_reports 3 'receiver `forgotten` gets no alerts because no route uses it'
+expect doctor_reports 'receiver `forgotten` gets no alerts because no route reaches it'
+expect check_reports 3 'receiver `forgotten` gets no alerts because no route reaches it'
 stop 3
 on 3 sh -c 'chown root /var/lib/tiercel/aggregator/secrets/*'
 expect_failure 'secrets/[0-9a-f]*: Permission denied' on 3 tiercel-aggregator check

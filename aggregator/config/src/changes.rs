@@ -43,6 +43,8 @@ pub struct Changes {
     pub keys: Vec<String>,
     /// What the new version takes away.
     pub removals: Vec<String>,
+    /// The receivers that remain but no longer get alerts. Each also has an entry in `removals`.
+    pub disconnected_receivers: Vec<String>,
     /// The changed sections that API tokens aren't allowed to change.
     pub protected_sections: Vec<&'static str>,
 }
@@ -52,11 +54,38 @@ impl Changes {
         let keys = old.source.key_hashes.changed(&new.source.key_hashes);
 
         let has_changed = |name: &&str| section(old, name) != section(new, name);
-        Self {
+        let mut changes = Self {
             protected_sections: PROTECTED_SECTIONS.into_iter().filter(has_changed).collect(),
             removals: removals(old, new),
+            disconnected_receivers: Vec::new(),
             keys,
+        };
+
+        let old_receivers = receiver_names(old);
+        for name in &new.unused_receivers {
+            if old_receivers.contains(name.as_str()) && !old.unused_receivers.contains(name) {
+                changes.disconnect(name, format!("all routes to receiver `{name}`"));
+            }
         }
+        changes
+    }
+
+    /// Records that a receiver no longer gets alerts, unless that is already known.
+    pub fn disconnect(&mut self, receiver: &str, removal: String) {
+        if !self
+            .disconnected_receivers
+            .iter()
+            .any(|name| name == receiver)
+        {
+            self.disconnected_receivers.push(receiver.to_owned());
+            self.removals.push(removal);
+        }
+    }
+
+    /// Returns whether the new version may route an alert differently.
+    pub fn affects_routing(&self) -> bool {
+        let mut sections = self.keys.iter().filter_map(|key| key.split('.').next());
+        sections.any(|section| ["route", "lists"].contains(&section))
     }
 }
 
@@ -71,14 +100,8 @@ fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
     let mut removals = Vec::new();
 
     let remaining = receiver_names(new);
-    for name in receiver_names(old) {
-        let is_unused =
-            |config: &SharedConfig| config.unused_receivers.iter().any(|unused| unused == name);
-        if !remaining.contains(name) {
-            removals.push(format!("receiver `{name}`"));
-        } else if is_unused(new) && !is_unused(old) {
-            removals.push(format!("all routes to receiver `{name}`"));
-        }
+    for name in receiver_names(old).difference(&remaining) {
+        removals.push(format!("receiver `{name}`"));
     }
 
     for (key, feature) in FEATURES {
@@ -137,7 +160,7 @@ mod tests {
     const FULL: &str = "
 agents: {honor_hostnames: [shared]}
 lists: {groups: [&admins leads]}
-route: {receiver: log, routes: [{receiver: chat}]}
+route: {receiver: log, routes: [{receiver: chat, matchers: [rule = A]}]}
 receivers: [{name: log, stdout: {}}, {name: chat, stdout: {}}, {name: pager, webhook: {url_file: /missing}}]
 external_url: https://tiercel.example
 history: {retention_time: 365d}
@@ -173,7 +196,11 @@ http_input: {token_file: /missing-token}
 
         let removals = |from, to| changes(FULL, &FULL.replace(from, to)).removals;
         assert_eq!(
-            removals("{receiver: chat}", ""),
+            removals("{receiver: chat, matchers: [rule = A]}", ""),
+            ["all routes to receiver `chat`"]
+        );
+        assert_eq!(
+            removals("routes: [", "routes: [{receiver: log}, "),
             ["all routes to receiver `chat`"]
         );
         assert_eq!(

@@ -10,6 +10,7 @@
 //! # Modules
 //!
 //! - `raw` defines both formats, and `validate` checks them and applies defaults.
+//! - `reachability` finds routes and receivers that can't get alerts.
 //! - `shared` provides the active shared configuration to the rest of the aggregator.
 //! - `changes` compares two versions.
 //! - [`sync`] activates each new version, and `watcher` watches this member's files. Both report
@@ -27,6 +28,7 @@ mod health;
 mod http_input;
 mod last_valid;
 mod raw;
+mod reachability;
 mod secrets;
 mod shared;
 mod shared_cache;

@@ -33,8 +33,10 @@ pub struct SharedConfig {
     pub router: Router,
     /// Notification receivers and archives.
     pub receivers: Receivers,
-    /// Notification receivers that aren't referenced by any route or the watchdog.
+    /// Notification receivers that neither the watchdog nor any reachable route uses.
     pub unused_receivers: Vec<String>,
+    /// The messages of the `warnings` about unused receivers and unreachable routes.
+    pub routing_warnings: Vec<String>,
     /// A periodic notification that shows the cluster is working.
     pub watchdog: Option<Watchdog>,
     /// The web UI's externally reachable URL.
@@ -87,6 +89,7 @@ impl From<Route> for SharedConfig {
             },
             receivers: Receivers::default(),
             unused_receivers: Vec::new(),
+            routing_warnings: Vec::new(),
             watchdog: None,
             external_url: None,
             files: WatchedFiles::default(),

@@ -348,7 +348,7 @@ fn reads_retention_without_the_secrets() {
 #[test]
 fn warns_about_unused_receiver() {
     let text = "
-route: {receiver: top, routes: [{routes: [{receiver: nested}]}]}
+route: {receiver: top, routes: [{routes: [{receiver: nested, matchers: [rule = A]}]}]}
 watchdog: {receiver: deadman}
 receivers:
   - {name: top, stdout: {}}
@@ -365,6 +365,83 @@ receivers:
         warning.contains("shared.yaml:9:") && warning.contains("`chat`"),
         "{warning}"
     );
+}
+
+/// Parses the children of a root route to `log`. Every route that names no receiver goes there too.
+fn parse_routes(routes: &str) -> SharedConfig {
+    let text = format!(
+        "route: {{receiver: log, routes: [{routes}]}}
+receivers: [{{name: log, stdout: {{}}}}, {{name: pager, stdout: {{}}}}]"
+    );
+    parse_shared(&text).unwrap()
+}
+
+#[test]
+fn warns_about_route_that_makes_later_ones_unreachable() {
+    let config = parse_routes("{continue: false}, {receiver: pager}, {receiver: log}");
+
+    let lines = Vec::from_iter(config.warnings.iter().map(|warning| &*warning.line));
+    assert!(lines[0].starts_with("shared.yaml:1:"), "{lines:?}");
+    assert_eq!(
+        config.routing_warnings,
+        [
+            "`route.routes[0]` makes the later routes to `pager`, `log` unreachable",
+            "receiver `pager` gets no alerts because no route reaches it"
+        ]
+    );
+}
+
+#[test]
+fn route_is_unreachable_only_if_earlier_routes_take_all_of_its_alerts() {
+    let is_reachable = |earlier: &str, later: &str| {
+        let config = parse_routes(&format!("{earlier}, {{receiver: pager, {later}}}"));
+        config.unused_receivers.is_empty()
+    };
+
+    for (earlier, later) in [
+        (
+            "{matchers: [priority <= error]}",
+            "matchers: [priority <= alert]",
+        ),
+        ("{matchers: [rule = A]}", "matchers: [hostname = a, rule=A]"),
+        (
+            "{matchers: [hostname =~ web.*]}",
+            "matchers: [hostname = web-1]",
+        ),
+        ("{condition: proc.name = sh}", "condition: proc.name = sh"),
+        (
+            "{matchers: [priority < error]}, {matchers: [priority >= error]}",
+            "continue: true",
+        ),
+    ] {
+        assert!(!is_reachable(earlier, later), "{earlier} before {later}");
+    }
+
+    for (earlier, later) in [
+        ("{continue: true}", "continue: true"),
+        (
+            "{matchers: [priority <= alert]}",
+            "matchers: [priority <= error]",
+        ),
+        (
+            "{matchers: [hostname = a, rule = A]}",
+            "matchers: [rule = A]",
+        ),
+        (
+            "{matchers: [hostname = web-1]}",
+            "matchers: [hostname =~ web.*]",
+        ),
+        ("{matchers: [tags != a]}", "matchers: [tags = b]"),
+        ("{condition: proc.name = sh}", "condition: proc.name = bash"),
+    ] {
+        assert!(is_reachable(earlier, later), "{earlier} before {later}");
+    }
+}
+
+#[test]
+fn child_that_matches_everything_leaves_its_parent_unused() {
+    let config = parse_routes("{receiver: pager, continue: true}");
+    assert_eq!(config.unused_receivers, ["log"]);
 }
 
 #[test]

@@ -24,6 +24,7 @@ use crate::raw::{
     RawHistory, RawInhibitRule, RawKubernetes, RawListen, RawMember, RawOidc, RawOidcRole,
     RawRateLimit, RawRoute, RawSharedConfig, RawToken, RawWatchdog,
 };
+use crate::reachability::Reachability;
 use crate::time_intervals::{find_intervals, parse_intervals};
 use crate::{
     AgentCaSettings, ApiProxy, ApiSettings, ApiToken, BackupRetention, BackupSchedule, Cluster,
@@ -220,6 +221,7 @@ pub(super) fn validate_shared(
         clickhouse: clickhouse(&raw.history, &receivers, document),
         receivers,
         unused_receivers: Vec::new(),
+        routing_warnings: Vec::new(),
         external_url,
         files,
         retention: retention(raw.history, document),
@@ -235,17 +237,28 @@ pub(super) fn validate_shared(
         warnings: Vec::new(),
     };
 
+    let reachability = Reachability::of(&config.router.root);
+    for (key, receivers) in &reachability.blocking_routes {
+        let message = format!(
+            "`{key}` makes the later routes to `{}` unreachable",
+            receivers.join("`, `")
+        );
+        let help = "set `continue: true` on this route, or move it below them";
+        let route = document.root().child(key);
+        document.warn(&route, message.clone(), help.to_owned());
+        config.routing_warnings.push(message);
+    }
+
     // `names` only lines up with `raw.receivers` if every receiver has a name. A missing name is
     // already an error, so the warnings about unused receivers can wait until it is fixed.
     if names.len() == raw.receivers.len() {
         for (name, entry) in names.into_iter().zip(&raw.receivers) {
-            if is_unused(&name, &config) {
-                document.warn(
-                    &entry.child("name"),
-                    format!("receiver `{name}` gets no alerts because no route uses it"),
-                    "reference it in `route.receiver` or in a route under `route.routes`"
-                        .to_owned(),
-                );
+            if is_unused(&name, &config, &reachability) {
+                let message =
+                    format!("receiver `{name}` gets no alerts because no route reaches it");
+                let help = "add a route to it at the top of `route.routes`, or remove it";
+                document.warn(&entry.child("name"), message.clone(), help.to_owned());
+                config.routing_warnings.push(message);
                 config.unused_receivers.push(name);
             }
         }
@@ -256,9 +269,8 @@ pub(super) fn validate_shared(
 }
 
 /// Archives bypass routing, so only notification receivers can be unused.
-fn is_unused(receiver: &str, config: &SharedConfig) -> bool {
-    let routes = config.router.root.flatten();
-    let is_routed = routes.iter().any(|(_, route)| &*route.receiver == receiver);
+fn is_unused(receiver: &str, config: &SharedConfig, reachability: &Reachability) -> bool {
+    let is_routed = reachability.receivers.contains(receiver);
     let is_watchdog = config
         .watchdog
         .as_ref()

@@ -70,7 +70,7 @@ pub(crate) struct Review {
     /// Validate and show the changes without applying them.
     #[arg(long)]
     dry_run: bool,
-    /// Don't ask for confirmation if the change removes something, such as a receiver.
+    /// Don't ask for confirmation if the change removes something, such as a receiver or its alerts.
     #[arg(long, short)]
     yes: bool,
 }
@@ -234,7 +234,7 @@ async fn submit(
     if matches!(edit, Edit::Replace { .. }) {
         ensure_owned_by_api(&base)?;
     }
-    if !preview.has_base_version && !preview.changes.is_empty() {
+    if preview.needs_review && !preview.changes.is_empty() {
         message(&describe(&base, &preview).join("\n"));
         if !preview.removals.is_empty() && !review.yes {
             confirm(&preview.removals)?;

@@ -26,6 +26,27 @@ refute has_receiver pager
 on 1 tiercelctl config rollback
 has_receiver pager
 
+step 'a route that takes all alerts needs confirmation, even with a version'
+prepend_route() { on 1 tiercelctl config show | sed "s/^  routes:\$/&\n    - $1/" >routes.yaml; }
+prepend_route '{receiver: log}'
+prints 'makes the later routes to `pager`' apply routes.yaml --dry-run
+expect_failure 'would remove.*all routes to receiver .pager' apply routes.yaml
+apply routes.yaml --yes
+expect doctor_reports '`route.routes[0]` makes the later routes'
+expect prints 'receiver `pager` gets no alerts' on 1 tiercel-aggregator check
+
+step 'a new receiver goes in front of that route'
+add_webhook 1 http://10.0.0.254/mail mail 2>warnings
+grep unreachable warnings
+has_received mail 'Test alert'
+on 1 tiercelctl config rollback 4 --yes
+
+step "a route that takes all of the last day's alerts needs confirmation too"
+prepend_route '{receiver: log, matchers: ["k8s.ns.name != prod"]}'
+expect_failure 'would remove.*all traffic to receiver .pager' apply routes.yaml
+prepend_route '{receiver: log, matchers: ["k8s.ns.name = dev"]}'
+apply routes.yaml
+
 step 'shared keys in aggregator.yaml are errors'
 cat >siem.yaml <<'YAML'
 route: {receiver: siem}

@@ -12,7 +12,7 @@ for number in 1 2 3; do
 done
 cat >shared.yaml <<'YAML'
 http_input: {allow_unauthenticated: true}
-route: {receiver: log, routes: [{receiver: chat, continue: true}, {receiver: filed}]}
+route: {receiver: log, routes: [{receiver: chat, continue: true}, {receiver: filed, continue: true}, {receiver: log}]}
 watchdog: {receiver: deadman, interval: 10s}
 receivers:
   - {name: log, stdout: {}}

@@ -144,8 +144,10 @@ pub struct ConfigChange {
     pub changes: Vec<String>,
     /// What the change takes away, such as a receiver, backups or part of the retention period.
     pub removals: Vec<String>,
-    /// Whether the request named the version that it is based on.
-    pub has_base_version: bool,
+    /// Whether a person should see the changes and confirm the `removals`, because the request named
+    /// no base version or a remaining receiver would stop getting alerts. A dry run also tests the
+    /// new routes on the last day's alerts.
+    pub needs_review: bool,
     /// The submitted configuration, without a `version` key.
     pub text: String,
     /// Warnings about values that are valid but probably unintended.

@@ -11,6 +11,7 @@ pub(crate) mod incidents;
 pub(crate) mod origin_silences;
 pub(crate) mod position;
 pub(crate) mod process_tree;
+pub(crate) mod route_counts;
 pub(crate) mod rule_sets;
 pub(crate) mod search;
 pub(crate) mod sensitive_requests;

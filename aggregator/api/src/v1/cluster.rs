@@ -477,11 +477,7 @@ pub(crate) async fn doctor(
         warnings.extend(agent_restart_warning(state));
         warnings.extend(orphaned_token_warnings(state, now));
     });
-    for receiver in &api.config.get().unused_receivers {
-        warnings.push(format!(
-            "receiver `{receiver}` gets no alerts because no route uses it"
-        ));
-    }
+    warnings.extend_from_slice(&api.config.get().routing_warnings);
 
     Ok(Json(tiercel_rest::HealthReport {
         reported_by: report.reported_by,

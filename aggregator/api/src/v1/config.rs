@@ -11,6 +11,7 @@ use tiercel_state::{Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
 use crate::auth::Principal;
 use crate::blocking::run_blocking;
 use crate::resources::audit::{self, apply_user_action};
+use crate::resources::route_counts;
 use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
@@ -164,6 +165,12 @@ impl Edit {
             principal.reject_token(&format!("change `{section}`"))?;
         }
 
+        let mut warnings =
+            Vec::from_iter(self.new.warnings.iter().map(|warning| warning.line.clone()));
+        if self.is_dry_run && changes.affects_routing() {
+            warnings.extend(self.replay_alerts(api, &old, &mut changes).await);
+        }
+
         let mut version = self.current.number;
         if !self.is_dry_run {
             if !changes.protected_sections.is_empty() {
@@ -196,17 +203,46 @@ impl Edit {
 
         Ok(rest::ConfigChange {
             version,
+            needs_review: self.base_version.is_none() || !changes.disconnected_receivers.is_empty(),
             changes: changes.keys,
             removals: changes.removals,
-            has_base_version: self.base_version.is_some(),
             text: self.new.source.text,
-            warnings: self
-                .new
-                .warnings
-                .into_iter()
-                .map(|warning| warning.line)
-                .collect(),
+            warnings,
         })
+    }
+
+    /// Adds the receivers that would have gotten none of the last day's alerts under the new routes
+    /// to `changes`. If some alerts can't be read, returns a warning rather than blocking the edit.
+    async fn replay_alerts(
+        &self,
+        api: &Api,
+        old: &SharedConfig,
+        changes: &mut Changes,
+    ) -> Option<String> {
+        let roots = [old, &self.new].map(|config| config.router.root.clone());
+        let [before, after] = match route_counts::count(api, roots).await {
+            Ok(counts) => counts,
+            Err(error) => {
+                return Some(format!(
+                    "failed to test the routes on recent alerts: {error}"
+                ));
+            }
+        };
+
+        for (name, _) in self.new.receivers.notifiers() {
+            let gets_alerts = |counts: &rest::Routes| {
+                let mut routes = counts.routes.iter();
+                routes.any(|route| route.receiver == name && route.alerts > 0)
+            };
+            if gets_alerts(&before) && !gets_alerts(&after) {
+                let removal = format!("all traffic to receiver `{name}` (based on the last day)");
+                changes.disconnect(name, removal);
+            }
+        }
+
+        let alerts = after.alerts;
+        (!after.complete)
+            .then(|| format!("the routes were tested on only {alerts} of the last day's alerts"))
     }
 
     /// Rejects an edit that could undo changes that its author hasn't seen.

@@ -2,98 +2,29 @@
 //! or why it would be suppressed.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use serde_json::{Map, Value};
-use tiercel_aggregator_config::SharedConfig;
 use tiercel_alert::Alert;
-use tiercel_history::{Backend, HistoryError, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
-use tiercel_state::{
-    AlertOutcome, Explanation, RouteResult, Sender, SenderKind, Target, UnixMillis, rfc3339,
-};
+use tiercel_state::{AlertOutcome, Explanation, RouteResult, Sender, SenderKind, Target, rfc3339};
 
 use crate::auth::Principal;
 use crate::resources::alerts::invalid_alert;
 use crate::resources::to_rest;
-use crate::resources::{alerts, search};
+use crate::resources::{alerts, route_counts};
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
-
-const COUNT_WINDOW_MS: u64 = 24 * 3_600_000;
-const COUNT_TIMEOUT: Duration = Duration::from_secs(2);
-const PAGE_SIZE: usize = 1_000;
 
 /// Lists the routes and how many recent alerts each one matches. Counts are based on the current
 /// configuration, not the one in effect when the alerts arrived.
 pub(crate) async fn list(State(api): State<Arc<Api>>) -> Result<Json<rest::Routes>, ApiError> {
-    let config = api.config.get();
-    let since = Some(UnixMillis(api.view.now().0.saturating_sub(COUNT_WINDOW_MS)));
-    let query = Query {
-        since,
-        limit: PAGE_SIZE,
-        ..Query::default()
-    };
-    let routes =
-        search::run_with_backend(&api, api.history.backend(), query, move |history, query| {
-            count_route_matches(&config, history, query.clone())
-        });
-    Ok(Json(routes.await?))
-}
-
-/// Counts the alerts that each route matches, giving up after [`COUNT_TIMEOUT`].
-fn count_route_matches(
-    config: &Arc<SharedConfig>,
-    history: &dyn Backend,
-    mut query: Query,
-) -> Result<rest::Routes, HistoryError> {
-    let started = Instant::now();
-    let routes = config.router.root.flatten();
-    let mut counts = vec![0; routes.len()];
-    let mut result = rest::Routes::default();
-
-    while !result.complete && started.elapsed() < COUNT_TIMEOUT {
-        let page = history.query(&query)?;
-        for alert in &page.alerts {
-            let Ok(alert) = Alert::from_falco_json(&alert.alert_json) else {
-                continue;
-            };
-            result.alerts += 1;
-
-            // Routes have no IDs, so identify them by pointer.
-            config.router.root.select(&alert, &mut |selected| {
-                let index = routes
-                    .iter()
-                    .position(|(_, route)| std::ptr::eq(*route, selected));
-                if let Some(index) = index {
-                    counts[index] += 1;
-                }
-            });
-        }
-
-        result.complete = page.next_cursor.is_none();
-        query.before = page.next_cursor;
-    }
-
-    // The counts are also incomplete if the history has a gap anywhere in the time range.
-    query.before = None;
-    result.complete &= history.describe_missing(&query).is_none();
-
-    for ((path, route), alerts) in routes.into_iter().zip(counts) {
-        let group_by = route.group_by.as_ref();
-        result.routes.push(rest::Route {
-            path,
-            receiver: route.receiver.to_string(),
-            group_by: group_by.map(|group| group.labels.iter().map(ToString::to_string).collect()),
-            continue_matching: route.continue_matching,
-            alerts,
-        });
-    }
-    Ok(result)
+    let root = api.config.get().router.root.clone();
+    let [routes] = route_counts::count(&api, [root]).await?;
+    Ok(Json(routes))
 }
 
 /// Selects a stored alert.
