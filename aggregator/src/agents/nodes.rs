@@ -34,7 +34,7 @@ pub(super) async fn register(cluster: Cluster, parser: Parser, agent_ca: Arc<Age
     let mut failures = 0;
     loop {
         let config = parser.config().get();
-        let is_leader = cluster.ensure_leader().is_ok();
+        let is_leader = cluster.ensure_leader().is_ok() && !cluster.is_on_hold();
         let listed = if is_leader {
             kubernetes.nodes_that_need_agents().await
         } else {

@@ -100,7 +100,7 @@ impl ReplicatedCounters {
             waiting_alerts: state.waiting_len(),
             dead_letters: state.dead_letter_count(),
             agents: agents.into(),
-            coverage: state.agents().coverage(),
+            coverage: state.coverage(),
             agent_limit_exceeded: state.agents().limit_exceeded_count(),
             last_errors: state.last_errors().clone(),
             archives: state

@@ -3,8 +3,8 @@
 use tiercel_alert::{OriginKind, Priority};
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, Agents, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
-    LoginMethod, NotificationInfo, NotificationState, SenderKind, SilenceState, rfc3339,
+    AgentState, AlertOutcome, AuthorKind, Classification, FailureReason, IncidentStatus,
+    LoginMethod, NotificationInfo, NotificationState, SenderKind, SilenceState, State, rfc3339,
 };
 use tiercel_tls::ClientRole;
 
@@ -126,9 +126,9 @@ pub(crate) fn rejection_reason(reason: RejectionReason) -> rest::RejectionReason
     }
 }
 
-pub(crate) fn coverage(agents: &Agents) -> rest::Coverage {
-    let coverage = agents.coverage();
-    let unlisted = agents.unlisted_clusters().into_iter();
+pub(crate) fn coverage(state: &State) -> rest::Coverage {
+    let coverage = state.coverage();
+    let unlisted = state.agents().unlisted_clusters().into_iter();
     rest::Coverage {
         protected: coverage.protected,
         expected: coverage.expected,

@@ -132,7 +132,7 @@ pub(crate) async fn list(
         response.counts = AgentState::ALL
             .map(|state| (state.name().to_owned(), count_in_state(cluster, state)))
             .into();
-        response.coverage = to_rest::coverage(cluster.agents());
+        response.coverage = to_rest::coverage(cluster);
         response.dropped = cluster
             .agents()
             .iter()

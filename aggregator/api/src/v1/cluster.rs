@@ -472,7 +472,7 @@ pub(crate) async fn doctor(
     let now = api.view.now();
     let mut coverage = tiercel_rest::Coverage::default();
     api.view.read(&mut |state| {
-        coverage = to_rest::coverage(state.agents());
+        coverage = to_rest::coverage(state);
         warnings.extend(agent_release_warning(state));
         warnings.extend(agent_restart_warning(state));
         warnings.extend(orphaned_token_warnings(state, now));

@@ -50,7 +50,7 @@ use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::effect::Effect;
 use crate::fleet::agent_tokens::{AgentToken, AgentTokens};
-use crate::fleet::agents::{AgentChange, AgentUpdates, Agents};
+use crate::fleet::agents::{AgentChange, AgentUpdates, Agents, Coverage};
 use crate::fleet::producers::{BatchError, BatchStart, Producers};
 use crate::fleet::revocations::Revocations;
 use crate::fleet::rule_bundles::RuleBundles;
@@ -399,6 +399,17 @@ impl State {
     /// The known agents.
     pub fn agents(&self) -> &Agents {
         &self.agents
+    }
+
+    /// Counts the protected and expected hosts. A cluster on hold refuses agents, whatever their
+    /// state was in the backup.
+    pub fn coverage(&self) -> Coverage {
+        let agents = || self.agents.iter().map(|(_, agent)| agent);
+        let protecting = agents().filter(|agent| agent.is_protecting() && !self.is_on_hold);
+        Coverage {
+            protected: protecting.count(),
+            expected: agents().filter(|agent| agent.is_expected).count(),
+        }
     }
 
     /// Each archive's progress.

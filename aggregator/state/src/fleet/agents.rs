@@ -332,14 +332,6 @@ impl Agents {
         self.by_name.iter()
     }
 
-    pub fn coverage(&self) -> Coverage {
-        let expected = || self.by_name.values().filter(|agent| agent.is_expected);
-        Coverage {
-            protected: expected().filter(|agent| agent.is_protecting()).count(),
-            expected: expected().count(),
-        }
-    }
-
     /// Returns the named Kubernetes clusters that have agents, but whose nodes the aggregators
     /// can't list. The coverage omits their nodes that never had an agent.
     pub fn unlisted_clusters(&self) -> BTreeSet<&str> {
