@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use anyhow::ensure;
 use clap::{Args, Subcommand};
 use tiercel_http_client::read_secret;
 use tiercel_rest::{
@@ -21,7 +22,7 @@ const ROLES: [&str; 4] = ["viewer", "analyst", "responder", "admin"];
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
-    /// Add a user and print a one-time link to set the password.
+    /// Add a user and print a one-time link to set the password. Never changes an existing user.
     Add(NewUserArguments),
     /// List users.
     List,
@@ -143,16 +144,7 @@ pub(crate) async fn run(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     match command {
-        UserCommand::Add(arguments) => {
-            let user = NewUser {
-                name: arguments.name.clone(),
-                role: arguments.role.as_str().into(),
-                scope: arguments.scope.clone(),
-                password: read_password(arguments.password_file.as_deref())?,
-            };
-            let link = client.post(USERS, &user).await?;
-            show_link(client, &link, output).await
-        }
+        UserCommand::Add(arguments) => add(client, arguments, output).await,
         UserCommand::List => {
             let Users { users } = client.get(USERS, &[]).await?;
             output.list(&users, user_table, "no users")
@@ -184,6 +176,46 @@ pub(crate) async fn run(
             show_link(client, &link, output).await
         }
     }
+}
+
+async fn add(
+    client: &Client,
+    arguments: &NewUserArguments,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let user = NewUser {
+        name: arguments.name.clone(),
+        role: arguments.role.as_str().into(),
+        scope: arguments.scope.clone(),
+        password: read_password(arguments.password_file.as_deref())?,
+    };
+
+    let Users { users } = client.get(USERS, &[]).await?;
+    let Some(existing) = users.iter().find(|existing| existing.name == user.name) else {
+        let link = client.post(USERS, &user).await?;
+        return show_link(client, &link, output).await;
+    };
+
+    // The user may have changed the password, or been disabled. Neither is undone.
+    let name = &user.name;
+    ensure!(
+        existing.role == user.role && existing.scope == user.scope,
+        "user {name} exists with a different role or scope\nhint: to change it, run `tiercelctl \
+         user update {name}`"
+    );
+    let state = if existing.disabled {
+        "is disabled"
+    } else {
+        "exists"
+    };
+    message(&format!(
+        "already added: user {name} {state}; to set a new password, run `tiercelctl user \
+         reset-password {name}`"
+    ));
+    if output.is_structured() {
+        output.data(&PasswordLink::default())?;
+    }
+    Ok(())
 }
 
 fn user_path(name: &str) -> String {

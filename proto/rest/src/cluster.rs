@@ -104,7 +104,7 @@ pub struct ClusterChange {
     pub message: String,
     /// ID of the affected member.
     pub member: Option<u64>,
-    /// The join token for a new member.
+    /// The join token for a new member. Null if the member has already joined.
     pub token: Option<String>,
 }
 

@@ -146,7 +146,8 @@ impl Cluster {
         }
     }
 
-    /// Reserves an ID for a new member and returns its join token.
+    /// Reserves an ID for a new member and returns its join token. There is no token if the member
+    /// has already joined.
     async fn add_member(
         &self,
         author: &Author,
@@ -161,14 +162,16 @@ impl Cluster {
             .iter()
             .find(|peer| peer.member.raft == raft || peer.member.name == name)
         {
-            let reason = format!(
-                "member {} already has this name or address",
-                member.member_id
-            );
+            let (id, existing) = (member.member_id, &member.member);
+            if existing.name == name && existing.raft == raft && existing.ingest == ingest {
+                let message = format!("already added: {name} is member {id}");
+                return Ok(Outcome::for_member(id, message));
+            }
+
             return Err(OperationError::rejected(
-                reason,
-                "each member needs its own certificate and address; to add the same host again, \
-                 first run `tiercelctl cluster remove`",
+                format!("member {id} already has this name or address"),
+                "each member needs its own certificate and address; to move a member, run \
+                 `tiercelctl cluster update`",
             ));
         }
 
@@ -255,6 +258,10 @@ impl Cluster {
         force: bool,
     ) -> Result<Outcome, OperationError> {
         let before = self.voters();
+        if before.contains(&member_id) {
+            let message = format!("already promoted: member {member_id} is a voter");
+            return Ok(Outcome::for_member(member_id, message));
+        }
         self.check_promotable(member_id, &before).await?;
 
         let mut after = before.clone();

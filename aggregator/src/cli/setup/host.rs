@@ -9,11 +9,11 @@ use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
 use nix::unistd::User;
-use tiercel_aggregator::app::FIRST_MEMBER_ID;
+use tiercel_aggregator::app::{FIRST_MEMBER_ID, load_credentials};
 use tiercel_aggregator_config::{DEFAULT_DATA_DIR, DEFAULT_PATH};
 use tiercel_certs::{CERTIFICATE_DAYS, Ca, KeyPairFiles, Request, Validity};
-use tiercel_raft::MemberId;
-use tiercel_tls::{ClientRole, Role};
+use tiercel_raft::{MemberId, has_log};
+use tiercel_tls::{ClientRole, Credentials, Role, TlsFiles};
 
 use super::api::ApiClient;
 use super::service::service_user;
@@ -62,7 +62,7 @@ impl NewHost {
              tiercel-aggregator.conf`",
         )?;
 
-        ensure_not_set_up()?;
+        ensure_no_leftovers()?;
         for (directory, group, mode) in [
             (ADMIN_DIR, 0, 0o700),
             (CERTS_DIR, 0, 0o700),
@@ -80,7 +80,7 @@ impl NewHost {
         }
 
         // A directory's previous owner could have planted something since the first check.
-        ensure_not_set_up()?;
+        ensure_no_leftovers()?;
         Ok(Self {
             user,
             is_committed: false,
@@ -204,6 +204,22 @@ agent_ca:
     }
 }
 
+/// Returns whether a setup command has completed on this host, and the member still has its data.
+pub(super) fn is_set_up() -> bool {
+    Path::new(DEFAULT_PATH).exists()
+        && cert_path("member.pem").exists()
+        && has_log(Path::new(DEFAULT_DATA_DIR))
+}
+
+/// Loads the member's certificate and key.
+pub(super) fn member_credentials() -> anyhow::Result<Credentials> {
+    load_credentials(&TlsFiles {
+        ca: cert_path("ca.pem"),
+        certificate: cert_path("member.pem"),
+        key: cert_path("member.key"),
+    })
+}
+
 /// Returns a client for the local member's API. It authenticates with the admin certificate.
 pub(super) fn local_api(waiter: &Waiter) -> anyhow::Result<ApiClient<'_>> {
     let server = with_port("127.0.0.1", API_PORT);
@@ -231,13 +247,13 @@ pub(super) fn write(path: &Path, text: &str, mode: u32) -> anyhow::Result<()> {
     result.with_context(|| format!("failed to write {}", path.display()))
 }
 
-fn ensure_not_set_up() -> anyhow::Result<()> {
+fn ensure_no_leftovers() -> anyhow::Result<()> {
     for path in [DEFAULT_PATH, CERTS_DIR, ADMIN_DIR, DEFAULT_DATA_DIR] {
         if Path::new(path).is_file() || dir_entries(path).next().is_some() {
             bail!(
-                "this host has already been set up: {path} exists; to discard its data and \
-                 start over, stop the service and remove {DEFAULT_PATH}, {CERTS_DIR}, \
-                 {ADMIN_DIR} and {DEFAULT_DATA_DIR}"
+                "{path} is left from an earlier setup; if you no longer need that member, stop \
+                 the service and move {DEFAULT_PATH}, {CERTS_DIR}, {ADMIN_DIR} and \
+                 {DEFAULT_DATA_DIR} to another place"
             );
         }
     }

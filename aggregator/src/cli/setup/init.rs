@@ -17,7 +17,9 @@ use tiercel_certs::{CA_DAYS, Ca, DEFAULT_TRUST_DOMAIN, Validity};
 use tiercel_rest as rest;
 
 use super::api::ApiClient;
-use super::host::{CERTS_DIR, Member, NewHost, PUBLIC_MODE, local_api, write};
+use super::host::{
+    CERTS_DIR, Member, NewHost, PUBLIC_MODE, is_set_up, local_api, member_credentials, write,
+};
 use super::waiter::Waiter;
 use super::{API_PORT, START_TIMEOUT, service, with_port};
 
@@ -40,6 +42,10 @@ struct Invitations {
 }
 
 pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
+    if is_set_up() {
+        return repeat(arguments);
+    }
+
     let host = match &arguments.address {
         Some(address) => check_address(address)?,
         None => default_route_address()?.to_string(),
@@ -57,6 +63,32 @@ pub(in crate::cli) fn init(arguments: &InitArguments) -> anyhow::Result<()> {
 
     service::start_and_wait(&waiter, &api)?;
     print_next_steps(&member, &invitations);
+    Ok(())
+}
+
+/// Doesn't create new invitations, because that would reset the admin user's password.
+fn repeat(arguments: &InitArguments) -> anyhow::Result<()> {
+    if let Some(host) = &arguments.address {
+        let address = with_port(host, API_PORT);
+        member_credentials()?.verify(Some(&address)).with_context(|| {
+            format!(
+                "this host is a member, but cannot use the address {host}; to change its address, \
+                 run `tiercelctl cluster update`"
+            )
+        })?;
+    }
+
+    if service::needs_start() {
+        let waiter = Waiter::new()?;
+        service::start_and_wait(&waiter, &local_api(&waiter)?)?;
+        println!("started the service");
+    } else {
+        println!("already set up: this host is a member of a cluster");
+    }
+    println!(
+        "For a new password link, run `tiercelctl user reset-password admin`. To enroll agents, \
+         run `tiercelctl agents token create`."
+    );
     Ok(())
 }
 

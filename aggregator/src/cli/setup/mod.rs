@@ -4,6 +4,9 @@
 //! generates the CA keys, `join` fetches them from a member, and `restore` takes them from a
 //! backup. The resulting `aggregator.yaml` omits `cluster.bootstrap`, so a member that loses its
 //! disk can't bootstrap a second cluster.
+//!
+//! On a host that is set up, `init` and `join` only finish the steps that remain. If there are none,
+//! they print a line that starts with `already`.
 
 mod api;
 mod host;

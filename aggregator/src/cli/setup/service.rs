@@ -59,6 +59,17 @@ pub(super) fn start() -> anyhow::Result<bool> {
     Ok(true)
 }
 
+/// Returns whether [`start`] would have anything to do.
+pub(super) fn needs_start() -> bool {
+    let holds = |query| {
+        let status = Command::new("systemctl")
+            .args([query, "--quiet", "tiercel-aggregator"])
+            .status();
+        status.is_ok_and(|status| status.success())
+    };
+    Path::new(SYSTEMD_RUNTIME_DIR).exists() && !(holds("is-enabled") && holds("is-active"))
+}
+
 /// Like [`start`], but also waits until the member's API is ready.
 pub(super) fn start_and_wait(waiter: &Waiter, api: &ApiClient<'_>) -> anyhow::Result<()> {
     if start()? {

@@ -38,7 +38,10 @@ pub(super) async fn add(
         return Ok(output.data(&response)?);
     }
 
-    let token = response.token.unwrap_or_default();
+    let Some(token) = response.token else {
+        message(&response.message);
+        return Ok(());
+    };
     if !member.needs_keys {
         message(&response.message);
         return Ok(output.line(&token)?);

@@ -131,7 +131,10 @@ spec:
               cluster() { tiercelctl --server https://{{ $service }}.{{ include "tiercel.namespace" . }}.svc:2802 cluster "$@"; }
               while [ -e /etc/tiercel/pause/$pod ]; do sleep 1; done
               if [ ! -e log.redb ] && [ ! -e joined ] && cluster status >/dev/null 2>&1; then
-                until token=$(cluster add $pod --raft $pod.{{ $name }}:5051 --ingest $pod.{{ $name }}:5050); do sleep 5; done
+                until token=$(cluster add $pod --raft $pod.{{ $name }}:5051 --ingest $pod.{{ $name }}:5050) && [ -n "$token" ]; do
+                  echo "if $pod is a member that lost its volume, run: tiercelctl cluster remove $pod" >&2
+                  sleep 5
+                done
                 echo "$token" >joined
               fi
               if [ -e joined ]; then
