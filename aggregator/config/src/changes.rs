@@ -89,11 +89,25 @@ impl Changes {
     }
 }
 
+impl SharedConfig {
+    /// Returns a section that API tokens can't change and that uses this uploaded secret.
+    pub fn protected_section_using(&self, secret: &str) -> Option<&'static str> {
+        let path_end = format!("/{secret}\"");
+        PROTECTED_SECTIONS
+            .into_iter()
+            .find(|name| section_json(self, name).is_some_and(|json| json.contains(&path_end)))
+    }
+}
+
 /// Returns a top-level key's value, or its JSON text if that is nested too deeply to parse.
 fn section<'a>(config: &'a SharedConfig, name: &str) -> Option<Result<Value, &'a str>> {
-    let mut lines = config.source.values.lines();
-    let json = lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))?;
+    let json = section_json(config, name)?;
     Some(serde_json::from_str(json).map_err(|_| json))
+}
+
+fn section_json<'a>(config: &'a SharedConfig, name: &str) -> Option<&'a str> {
+    let mut lines = config.source.values.lines();
+    lines.find_map(|line| line.strip_prefix(name)?.strip_prefix(": "))
 }
 
 fn removals(old: &SharedConfig, new: &SharedConfig) -> Vec<String> {
@@ -233,6 +247,17 @@ http_input: {token_file: /missing-token}
         assert_eq!(protected("[shared]", "[shared, stolen]"), ["agents"]);
         assert!(protected("*admins", "leads").is_empty());
         assert!(protected("chat", "backup").is_empty());
+    }
+
+    #[test]
+    fn secrets_of_protected_sections_are_protected() {
+        let (config, _) = read_shared("shared.yaml", FULL, &Directories::default());
+        let config = config.unwrap();
+
+        let sections =
+            ["missing-token", "missing"].map(|name| config.protected_section_using(name));
+
+        assert_eq!(sections, [Some("http_input"), None]);
     }
 
     #[test]

@@ -49,6 +49,8 @@ fn first_problem(
             "some settings are unusable on this member: {}",
             status.version_errors.join("; ")
         ))
+    } else if let Some(error) = status.secret_errors.first() {
+        Some(error.clone())
     } else if let Some(error) = status.startup_errors.first() {
         Some(format!("{error}; fix the problem and restart this member"))
     } else if !status.changed_keys.is_empty() {

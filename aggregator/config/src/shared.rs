@@ -191,6 +191,10 @@ pub struct ConfigStatus {
     pub version: u64,
     /// Errors that make part of the active version unusable on this member, such as a missing file.
     pub version_errors: Vec<String>,
+    /// The version of the secrets that this member has last tried to install and activate.
+    pub secrets_version: u64,
+    /// Errors for secrets in use whose current revision this member doesn't have.
+    pub secret_errors: Vec<String>,
     /// Errors in `aggregator.yaml`, which is ignored until they are fixed.
     pub file_errors: Vec<String>,
     /// This member's `cluster.config_file`.
@@ -223,6 +227,16 @@ impl CurrentConfig {
     /// Returns a snapshot of the active configuration.
     pub fn get(&self) -> Arc<SharedConfig> {
         self.0.config.borrow().clone()
+    }
+
+    /// Waits until this member has processed a version of the secrets. Returns false on timeout.
+    pub async fn wait_for_secrets(&self, version: u64, timeout: Duration) -> bool {
+        let wait = async {
+            while self.status().secrets_version < version {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(timeout, wait).await.is_ok()
     }
 
     /// Replaces the configuration.

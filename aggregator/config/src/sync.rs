@@ -85,10 +85,10 @@ impl VersionFollower {
             let is_caught_up = self.cluster.catch_up().await.is_ok();
             let has_version = self.current.status().version > 0;
             if is_caught_up || has_version {
-                self.activate(is_reload).await;
+                self.activate(is_caught_up, is_reload).await;
             }
 
-            let must_retry = !is_caught_up || !self.current.status().version_errors.is_empty();
+            let must_retry = !is_caught_up || self.has_errors();
             let delay = if has_version {
                 POLL_INTERVAL
             } else {
@@ -103,7 +103,12 @@ impl VersionFollower {
         }
     }
 
-    async fn activate(&self, is_reload: bool) {
+    fn has_errors(&self) -> bool {
+        let status = self.current.status();
+        !status.version_errors.is_empty() || !status.secret_errors.is_empty()
+    }
+
+    async fn activate(&self, is_caught_up: bool, is_reload: bool) {
         let Self {
             cluster,
             current,
@@ -113,12 +118,40 @@ impl VersionFollower {
             return;
         };
 
-        SecretFiles::new(data_dir).synchronize(cluster).await;
-        activate_current_version(cluster, current, is_reload).await;
+        // A state that is behind could undo a rotation.
+        if is_caught_up {
+            self.activate_with_secrets(is_reload).await;
+        } else {
+            activate_current_version(cluster, current, is_reload).await;
+        }
         report_health(cluster, current);
 
         let config = current.get();
         shared_cache::save(&config.source.text, &version.owner, data_dir).await;
+    }
+
+    async fn activate_with_secrets(&self, is_reload: bool) {
+        let secrets = self.cluster.read(|state| state.secrets().clone());
+        let version = secrets.version();
+        let files = SecretFiles::new(&self.data_dir);
+        let failures = files.synchronize(&self.cluster, secrets).await;
+
+        activate_current_version(&self.cluster, &self.current, is_reload).await;
+
+        let config = self.current.get();
+        let errors = failures
+            .iter()
+            .filter(|(path, _)| config.files.paths().any(|used| used == path))
+            .map(|(path, error)| {
+                format!(
+                    "failed to update the secret {}: {error}; start the member that it was \
+                     uploaded to, or upload it again",
+                    path.display()
+                )
+            });
+        let mut status = self.current.status();
+        status.secret_errors = errors.collect();
+        status.secrets_version = version;
     }
 }
 

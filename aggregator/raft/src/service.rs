@@ -21,6 +21,7 @@ use tonic::service::Routes;
 use tonic::service::interceptor::InterceptedService;
 use tonic::{Request, Response, Status, Streaming};
 use tracing::info;
+use uuid::Uuid;
 
 use crate::cluster::Cluster;
 use crate::protocol::join_token::JoinRequest;
@@ -52,7 +53,7 @@ pub type HistoryRequestHandler =
     Arc<dyn Fn(&[u8]) -> Result<Bytes, Box<dyn Error + Send + Sync>> + Send + Sync>;
 
 /// Handles [`Cluster::read_secret`] requests from peers. May block.
-pub type SecretRequestHandler = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+pub type SecretRequestHandler = Arc<dyn Fn(Uuid) -> Option<String> + Send + Sync>;
 
 /// Handles [`Cluster::query_agents`] requests from peers.
 pub trait AgentQueryHandler: Send + Sync + 'static {
@@ -139,13 +140,13 @@ impl Cluster {
         response?.map_err(PeerRequestError::Remote)
     }
 
-    /// Fetches a receiver secret from another member. Returns `None` if that member doesn't have it
-    /// or doesn't respond.
-    pub async fn read_secret(&self, member_id: MemberId, name: &str) -> Option<String> {
+    /// Fetches a secret's revision from another member. Returns `None` if that member doesn't have
+    /// it or doesn't respond.
+    pub async fn read_secret(&self, member_id: MemberId, revision: Uuid) -> Option<String> {
         let member = self.member_with_id(member_id).ok()?;
         self.inner
             .peers
-            .read_secret(member_id, &member, name)
+            .read_secret(member_id, &member, revision)
             .await
             .ok()?
     }
@@ -424,9 +425,9 @@ impl v1::raft_server::Raft for Service {
         &self,
         request: Request<v1::RaftRequest>,
     ) -> Result<Response<v1::RaftResponse>, Status> {
-        let name: String = self.open(&request.into_inner().body)?;
+        let revision: Uuid = self.open(&request.into_inner().body)?;
         let secrets = self.handlers.secrets.clone();
-        let secret = tokio::task::spawn_blocking(move || secrets(&name)).await;
+        let secret = tokio::task::spawn_blocking(move || secrets(revision)).await;
         respond(&secret.map_err(|_| Status::unavailable("member is shutting down"))?)
     }
 }

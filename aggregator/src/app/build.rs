@@ -252,7 +252,7 @@ impl Core {
             forwarding: Arc::new(self.submitter.clone()),
             history: Arc::new(move |request: &[u8]| Ok(history.respond(request)?)),
             agents: Arc::new(self.submitter.agent_requests().clone()),
-            secrets: Arc::new(move |name: &str| secrets.read(name)),
+            secrets: Arc::new(move |revision| secrets.read_revision(revision)),
             deliveries: Arc::new(Offloaded {
                 handler: Arc::new(RelayService::new(
                     self.relay.clone(),

@@ -110,7 +110,7 @@ pub(super) fn restore(
     let uploads = SecretFiles::new(&config.data_dir);
     for (path, secret) in &source.backup.secrets {
         uploads
-            .restore(path, secret)
+            .restore(&summary.secrets, path, secret)
             .context("restored the state, but not the secrets; empty data_dir before retrying")?;
     }
 

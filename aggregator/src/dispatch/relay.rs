@@ -313,6 +313,12 @@ impl Relay {
     }
 
     pub(super) async fn test_locally(&self, test: &TestNotification) -> MemberTest {
+        // A test often comes right after a rotation, which this member may still be copying.
+        let secrets_version = self.cluster.read(|state| state.secrets().version());
+        self.config
+            .wait_for_secrets(secrets_version, PEER_TIMEOUT / 2)
+            .await;
+
         let result = test.send(&self.config.get(), self.cluster.name()).await;
         if result.delivered {
             self.record(

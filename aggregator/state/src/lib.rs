@@ -82,6 +82,7 @@ pub use audit::{AuditEntry, Author, AuthorKind, Change, Creator};
 pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
 pub use cluster::expiry_clock::TimeJump;
 pub use cluster::membership::{JoiningMember, Membership, MembershipChange, MembershipError};
+pub use cluster::secrets::Secrets;
 pub use command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};
 pub use counters::Counters;
 pub use delivery::archives::{ArchiveAlert, ArchiveProgress, ArchivedBatch, Archives};

@@ -90,4 +90,9 @@ pub enum UserAction {
     ChangeWatches(WatchChange),
     /// Ends a restored cluster's [hold](crate::State::is_on_hold), if any.
     ResumeCluster,
+    /// Adds or rotates a secret. The proposing member has the revision's value.
+    StoreSecret {
+        name: Text,
+        revision: Uuid,
+    },
 }

@@ -54,9 +54,12 @@ pub(crate) enum ConfigCommand {
         #[command(flatten)]
         review: Review,
     },
-    /// Store a secret in the cluster, and print the path to use in a key such as
-    /// client_secret_file. Prompts for the secret, or reads it from standard input.
-    AddSecret,
+    /// Store or rotate a secret, and print the path to use in a key such as client_secret_file.
+    /// Prompts for the secret, or reads it from standard input.
+    AddSecret {
+        /// Name of the secret's file; can contain letters, digits, - and _.
+        name: String,
+    },
     /// Convert another tool's configuration to a shared configuration, or Falco Helm values to
     /// Tiercel values, and list unsupported settings. Secrets are not printed.
     Import(import::ImportArguments),
@@ -140,8 +143,11 @@ pub(crate) async fn run(
             Some(owner) => submit(&client()?, &Edit::SetOwner(*owner), *review, output).await,
             None => show_owner(&client()?, output).await,
         },
-        ConfigCommand::AddSecret => {
-            let stored = store_secret(&client()?, read_secret("secret")?).await?;
+        ConfigCommand::AddSecret { name } => {
+            let stored = store_secret(&client()?, name, read_secret("secret")?).await?;
+            if !stored.changed {
+                message(&format!("already stored: secret `{name}` has this value"));
+            }
             output.document(&stored, |stored| lines(&stored.file))
         }
         ConfigCommand::Import(arguments) => import::run(arguments, output),
@@ -258,7 +264,10 @@ async fn submit(
 /// Returns a diff, followed by a summary.
 fn describe(base: &Config, change: &ConfigChange) -> Vec<String> {
     if change.changes.is_empty() {
-        return vec![format!("no changes; version {} is current", change.version)];
+        return vec![format!(
+            "already applied: version {} is current",
+            change.version
+        )];
     }
 
     let mut lines = unified_diff(&base.text, &change.text);
@@ -300,10 +309,14 @@ pub(super) fn read_secret(key: &str) -> anyhow::Result<Secret> {
     Ok(Secret(text.trim().to_owned()))
 }
 
-pub(super) async fn store_secret(client: &Client, secret: Secret) -> anyhow::Result<StoredSecret> {
-    Ok(client
-        .post("/api/v1/config/secrets", &NewSecret { secret })
-        .await?)
+pub(super) async fn store_secret(
+    client: &Client,
+    name: &str,
+    secret: Secret,
+) -> anyhow::Result<StoredSecret> {
+    let name = name.to_owned();
+    let request = NewSecret { name, secret };
+    Ok(client.post("/api/v1/config/secrets", &request).await?)
 }
 
 /// Waits until the member that the client is connected to has activated `version` or a later

@@ -44,7 +44,7 @@ done
 ctl 1 config show | sed '/^http_input:/d' | ctl 1 config apply --yes -
 add_config 1 "history: {retention_time: 365days}
 backup: {interval: 1m, directory: /var/backups/tiercel, keep: 14, include_history: true}
-http_input: {token_file: $(echo 0123456789abcdef | ctl 1 config add-secret)}"
+http_input: {token_file: $(echo 0123456789abcdef | ctl 1 config add-secret falco-token)}"
 expect_failure 'invalid token' post_alert 1 Forged
 
 step 'a restart and new members keep alerts past the default retention'

@@ -12,7 +12,7 @@ edit_with_token() { on 1 tiercelctl config show | sed "$1" | with_token config a
 
 create_cluster 2
 add_webhook 1 http://10.0.0.254/chat chat --no-test
-secret_file=$(echo client-secret | on 1 tiercelctl config add-secret)
+secret_file=$(echo client-secret | on 1 tiercelctl config add-secret sso)
 example=$(sed -n '/^oidc:/,/^`/p' "$root/docs/tasks/users.md" | sed "\$d; s|SECRET_FILE|$secret_file|")
 
 step 'in aggregator.yaml, the example is an error that says where it belongs'
@@ -41,5 +41,7 @@ expect_failure 'tokens cannot change .external_url' edit_with_token s/10.0.0.1:2
 expect_failure 'tokens cannot change .backup' edit_with_token '1a backup: {directory: /var/backups/tiercel}'
 expect_failure 'tokens cannot change .history' edit_with_token '1a history: {retention_time: 1s}'
 expect_failure 'tokens cannot change .*owner' with_token config owner api
+echo client-secret | expect_failure 'tokens cannot change the secret' with_token config add-secret sso
+echo http://10.0.0.254/new | with_token config add-secret chat-url
 edit_with_token '1a dedup: {window: 10m}'
 step passed

@@ -71,24 +71,29 @@ pub struct Config {
     pub owner_file: Option<String>,
     /// The version that the responding member is using to route alerts.
     pub active_version: u64,
+    /// The directory in which each stored secret is a file with the secret's name.
+    pub secrets_directory: String,
 }
 
-/// Stores a secret for use in the shared configuration.
+/// Stores a secret for use in the shared configuration, or rotates the secret with this name.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct NewSecret {
+    /// The secret's name, which can contain letters, digits, `-` and `_`.
+    pub name: String,
     /// The secret, such as a webhook URL. Must not be empty.
     pub secret: crate::Secret,
 }
 
-/// The location of a stored secret. Each member copies the secret file once the shared
-/// configuration references it. A secret may be deleted after an hour if it isn't referenced by any
-/// stored version of the configuration.
+/// The location of a stored secret, which is the same on every member. A secret is deleted after a
+/// week if it isn't referenced by any stored version of the configuration.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct StoredSecret {
     /// The path to use in a configuration key such as `url_file`.
     pub file: String,
+    /// False if the secret already had this value.
+    pub changed: bool,
 }
 
 /// Applies a configuration to the cluster.

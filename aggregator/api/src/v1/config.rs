@@ -1,21 +1,25 @@
 //! `/api/v1/config`: the configuration that all members share.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::request::Parts;
-use tiercel_aggregator_config::{Changes, Directories, SharedConfig, read_shared};
+use tiercel_aggregator_config::{Changes, Directories, SecretFiles, SharedConfig, read_shared};
 use tiercel_rest as rest;
-use tiercel_state::{Change, ConfigOwner, ConfigSource, ConfigVersion, rfc3339};
+use tiercel_state::{ConfigOwner, ConfigSource, ConfigVersion, UserAction, rfc3339};
 
 use crate::auth::Principal;
 use crate::blocking::run_blocking;
-use crate::resources::audit::{self, apply_user_action};
+use crate::resources::audit::apply_user_action;
 use crate::resources::route_counts;
 use crate::resources::sensitive_requests::report_sensitive_request;
 use crate::server::consistency::Consistency;
 use crate::server::extract::{Json, UrlQuery};
 use crate::{Api, ApiError};
+
+/// How long this member may take to activate a secret that it was given.
+const SECRET_ACTIVATION_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Lists configuration versions without their contents, which may include secrets.
 pub(crate) async fn versions(
@@ -54,6 +58,7 @@ pub(crate) async fn show(
                     ConfigOwner::File { path } => Some(path.to_string()),
                 },
                 active_version,
+                secrets_directory: api.secrets.directory().display().to_string(),
             })
         });
     });
@@ -318,12 +323,48 @@ async fn parse(
     })
 }
 
-/// Stores a secret on this member. The other members copy it from here.
+/// Stores or rotates a secret, and waits until this member uses it. The other members copy it from
+/// here.
 pub(crate) async fn store_secret(
     principal: Principal,
     State(api): State<Arc<Api>>,
-    Json(rest::NewSecret { secret }): Json<rest::NewSecret>,
+    request: Parts,
+    Json(body): Json<rest::NewSecret>,
 ) -> Result<Json<rest::StoredSecret>, ApiError> {
+    check_secret(&body)?;
+    let rest::NewSecret { name, secret } = body;
+
+    // Replacing such a secret amounts to changing its section. A token must not even learn whether
+    // it has guessed the value.
+    let config = parse_stored(&api, &current_version(&api).await?).await?;
+    let sensitive_action = config
+        .protected_section_using(&name)
+        .map(|section| format!("change the secret `{name}` of `{section}`"));
+    if let Some(action) = &sensitive_action {
+        principal.reject_token(action)?;
+    }
+
+    let changed = read_secret(&api, &name).await?.as_ref() != Some(&secret.0);
+    if changed {
+        if let Some(action) = &sensitive_action {
+            report_sensitive_request(&api, &principal, &request, action).await?;
+        }
+        commit_secret(&api, &principal, &name, secret).await?;
+    }
+    wait_for_secrets(&api).await?;
+
+    let file = api.secrets.directory().join(name).display().to_string();
+    Ok(Json(rest::StoredSecret { file, changed }))
+}
+
+fn check_secret(rest::NewSecret { name, secret }: &rest::NewSecret) -> Result<(), ApiError> {
+    if !SecretFiles::is_valid_name(name) {
+        return Err(ApiError::invalid_parameter(
+            "name",
+            "invalid secret name",
+            "use 1 to 200 letters, digits, - and _",
+        ));
+    }
     if secret.0.trim().is_empty() {
         return Err(ApiError::invalid_parameter(
             "secret",
@@ -331,18 +372,57 @@ pub(crate) async fn store_secret(
             "provide a URL, key or password",
         ));
     }
-    let author = principal.confirmed_author(&api)?;
+    if SecretFiles::refers_to_other_files(&secret.0) {
+        return Err(ApiError::invalid_parameter(
+            "secret",
+            "an uploaded credentials file cannot refer to other credentials",
+            "install it in /etc/tiercel/secrets on every member instead",
+        ));
+    }
+    Ok(())
+}
 
-    let secrets = api.secrets.clone();
-    let stored = run_blocking(move || secrets.store(&secret.0)).await;
-    let file = stored?.map_err(|error| ApiError::Rejected {
+/// Returns a secret's current value, if this member has it.
+async fn read_secret(api: &Api, name: &str) -> Result<Option<String>, ApiError> {
+    let mut revision = None;
+    api.view
+        .read(&mut |state| revision = state.secrets().revision(name));
+
+    let files = api.secrets.clone();
+    run_blocking(move || files.read_revision(revision?)).await
+}
+
+async fn commit_secret(
+    api: &Api,
+    principal: &Principal,
+    name: &str,
+    secret: rest::Secret,
+) -> Result<(), ApiError> {
+    let files = api.secrets.clone();
+    let result = run_blocking(move || files.add_revision(&secret.0)).await?;
+    let revision = result.map_err(|error| ApiError::Rejected {
         message: format!("failed to store the secret in `data_dir`: {error}"),
         hint: "run `tiercelctl cluster doctor` to check disk health".to_owned(),
     })?;
 
-    let file = file.display().to_string();
-    audit::record(&api, &author, Change::new("store secret", &file, "", "")).await;
-    Ok(Json(rest::StoredSecret { file }))
+    let name = name.into();
+    apply_user_action(api, principal, UserAction::StoreSecret { name, revision }).await
+}
+
+/// Waits until this member has activated all committed secrets.
+async fn wait_for_secrets(api: &Api) -> Result<(), ApiError> {
+    api.operations.catch_up().await?;
+    let mut version = 0;
+    api.view
+        .read(&mut |state| version = state.secrets().version());
+
+    let wait = api
+        .config
+        .wait_for_secrets(version, SECRET_ACTIVATION_TIMEOUT);
+    wait.await.then_some(()).ok_or_else(|| ApiError::Rejected {
+        message: "the secret was stored, but is not active on this member yet".to_owned(),
+        hint: "run the command again, or see `tiercelctl cluster doctor`".to_owned(),
+    })
 }
 
 fn to_rest_version(version: &ConfigVersion) -> rest::ConfigVersion {

@@ -244,9 +244,14 @@ impl Directories {
             ));
         }
 
-        let is_uploaded = longest_match(self.uploads(), &resolved).is_some();
-        if is_uploaded && reference.text.key().ends_with(".credentials_file") {
-            check_self_contained(path)?;
+        // Revisions and temporary files would bypass `check_exclusive`.
+        let uploads = self.uploads().map(|uploads| resolve_partially(&uploads).0);
+        if let Some(upload) = uploads.and_then(|uploads| resolved.strip_prefix(uploads).ok())
+            && !upload.to_str().is_some_and(SecretFiles::is_valid_name)
+        {
+            return Err(format!(
+                "{name} is not a secret; use the path that `tiercelctl config add-secret` prints"
+            ));
         }
         Ok(())
     }
@@ -283,7 +288,8 @@ impl Directories {
     }
 
     fn uploads(&self) -> Option<PathBuf> {
-        Some(SecretFiles::new(self.data_dir.as_ref()?).directory)
+        let files = SecretFiles::new(self.data_dir.as_ref()?);
+        Some(files.directory().to_owned())
     }
 }
 
@@ -323,30 +329,6 @@ fn check_not_backup(reference: &Reference, all: &[Reference]) -> Result<(), Stri
         return Err(format!(
             "{name} is reserved for backups; use another name or directory"
         ));
-    }
-    Ok(())
-}
-
-/// AWS and Google credential files can name another file, whose content is then sent to a server.
-/// Only files that an operator installed on this machine may do that.
-fn check_self_contained(path: &Path) -> Result<(), String> {
-    let text = tiercel_http_client::read_secret(path).map_err(|error| error.to_string())?;
-
-    // Escape sequences could disguise a key. Google's key files need only these two.
-    let text = text
-        .replace("\\n", " ")
-        .replace("\\u003d", "=")
-        .to_lowercase();
-    let indirections = ["credential_source", "web_identity_token_file", "\\"];
-    if indirections
-        .iter()
-        .any(|indirection| text.contains(indirection))
-    {
-        return Err(
-            "an uploaded credentials file cannot refer to other credentials; install it in \
-                    /etc/tiercel/secrets on every member instead"
-                .to_owned(),
-        );
     }
     Ok(())
 }

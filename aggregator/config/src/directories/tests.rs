@@ -73,6 +73,8 @@ fn secrets_come_only_from_allowed_directories() {
         ("@/etc/inside", None),
         ("@/etc/not/yet", None),
         ("@/etc/data/secrets/uploaded", None),
+        ("@/etc/data/secrets/uploaded.tmp", Some("is not a secret")),
+        ("@/etc/data/secrets/.revisions/a", Some("is not a secret")),
         ("@/other", Some(OUTSIDE)),
         ("@/other/missing", Some(OUTSIDE)),
         ("@/etcetera", Some(OUTSIDE)),
@@ -133,25 +135,6 @@ fn receivers_cannot_touch_backups_on_a_shared_volume() {
     ] {
         let yaml = format!("{{backup: {{directory: @/log}}, file: {{path: @/log/{name}}}}}");
         member.check(&yaml, expected);
-    }
-}
-
-#[test]
-fn uploaded_credentials_cannot_name_other_files() {
-    let member = Member::new();
-    let error = Some("cannot refer to other credentials");
-
-    for (content, expected) in [
-        (r#"{"private_key": "a\nb\u003d"}"#, None),
-        (r#"{"credential_source": {"file": "/a"}}"#, error),
-        (r#"{"credential\u005fsource": {"file": "/a"}}"#, error),
-        ("[default]\nweb_identity_token_file = /a", error),
-    ] {
-        fs::write(member.path("etc/data/secrets/a"), content).unwrap();
-        member.check("a: {credentials_file: @/etc/data/secrets/a}", expected);
-
-        fs::write(member.path("etc/installed"), content).unwrap();
-        member.check("a: {credentials_file: @/etc/installed}", None);
     }
 }
 

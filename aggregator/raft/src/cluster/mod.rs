@@ -381,7 +381,7 @@ impl Cluster {
         self.inner.state.notifications_pending()
     }
 
-    /// Returns a watch channel for the shared configuration version.
+    /// Returns a watch channel that fires whenever the shared configuration or a secret changes.
     pub fn config_version(&self) -> watch::Receiver<u64> {
         self.inner.state.config_version()
     }

@@ -73,6 +73,8 @@ pub struct RestoreSummary {
     pub end_cursor: ArchiveCursor,
     /// The shared configuration's current version.
     pub config: Option<tiercel_state::ConfigVersion>,
+    /// The uploaded secrets, without their values.
+    pub secrets: tiercel_state::Secrets,
 }
 
 /// An error restoring or recovering a cluster.
@@ -430,5 +432,6 @@ fn create_cluster(
         pending_notifications: contents.state.outbox_len(),
         end_cursor: crate::state_machine::cursor_after(&contents.state, last),
         config: contents.state.config().current().cloned(),
+        secrets: contents.state.secrets().clone(),
     })
 }

@@ -50,7 +50,7 @@ pub struct SharedState {
     pub(crate) sink: Arc<dyn AlertSink>,
     /// Changes whenever new notifications may be pending.
     notifications_pending: Arc<watch::Sender<u64>>,
-    /// The current version of the shared configuration; 0 if there is none.
+    /// Changes with the shared configuration and its secrets.
     config_version: Arc<watch::Sender<u64>>,
     revocations_version: Arc<watch::Sender<u64>>,
     /// Detects when this member's state diverges from its peers'.
@@ -96,12 +96,10 @@ impl SharedState {
 
     /// Publishes the configuration and revocation versions if they changed.
     fn update_versions(&self) {
-        let version = self
-            .read()
-            .state
-            .config()
-            .current()
-            .map_or(0, |version| version.number);
+        let version = {
+            let state = &self.read().state;
+            state.config().current_number() + state.secrets().version()
+        };
         self.config_version
             .send_if_modified(|current| std::mem::replace(current, version) != version);
 

@@ -18,6 +18,7 @@ use tiercel_tls::{ClientTls, ConnectError};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 use tracing::debug;
+use uuid::Uuid;
 
 use crate::protocol::operation::{OperationError, OperationRequest, Outcome};
 use crate::protocol::peer_info::{PeerInfo, PeerInfoRequest};
@@ -254,12 +255,12 @@ impl Peers {
         &self,
         member_id: MemberId,
         member: &Member,
-        name: &str,
+        revision: Uuid,
     ) -> Result<Option<String>, WireError> {
         // If the peer is down, applying a new configuration is delayed by up to this long.
         const TIMEOUT: Duration = Duration::from_secs(2);
 
-        let body = self.local_member.seal(member_id, member, &name)?;
+        let body = self.local_member.seal(member_id, member, &revision)?;
         let mut client = self
             .shared_client(&member.raft, Traffic::Other)
             .map_err(unavailable)?;

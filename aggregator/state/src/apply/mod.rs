@@ -42,6 +42,7 @@ use crate::audit::{AuditEntry, AuditLog, Author, AuthorKind, Change};
 use crate::cluster::config::ConfigVersions;
 use crate::cluster::expiry_clock::{ExpiryClock, TimeJump};
 use crate::cluster::membership::Membership;
+use crate::cluster::secrets::Secrets;
 use crate::command::{Admission, ApplyResult, Batch, BatchReply, Command, Item, Numbering, Reply};
 use crate::counters::Counters;
 use crate::delivery::archives::Archives;
@@ -127,6 +128,7 @@ pub struct State {
     pub(super) membership: Membership,
     is_on_hold: bool,
     pub(super) config: ConfigVersions,
+    secrets: Secrets,
     pub(super) accounts: Accounts,
     audit_log: AuditLog,
 }
@@ -422,6 +424,11 @@ impl State {
         &self.config
     }
 
+    /// The secrets that were uploaded for the shared configuration.
+    pub fn secrets(&self) -> &Secrets {
+        &self.secrets
+    }
+
     /// The rules that the cluster distributes to its agents.
     pub fn rule_bundles(&self) -> &RuleBundles {
         &self.rule_bundles
@@ -493,6 +500,7 @@ impl State {
         let time = self.expiry_time(self.now);
         self.silences.prune_expired(time);
         self.sweep_incidents(time, effects);
+        self.secrets.expire(&self.config, time);
         self.recent_execs.expire(time);
         self.agents.expire(time);
         self.rule_bundles.expire(&self.agents);

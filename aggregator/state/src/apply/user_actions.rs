@@ -85,6 +85,12 @@ impl State {
                 Some(change) => change,
                 None => return Ok(()),
             },
+            UserAction::StoreSecret { name, revision } => {
+                match self.secrets.store(name, revision, now)? {
+                    Some(change) => change,
+                    None => return Ok(()),
+                }
+            }
             UserAction::StoreRules(rule_set) => {
                 return self.rule_sets.store(rule_set, &self.agents);
             }

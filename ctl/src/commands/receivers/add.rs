@@ -1,6 +1,7 @@
 //! The `receiver add` command, which adds a receiver, its secret and a route to the shared
-//! configuration.
+//! configuration. For an existing receiver, it changes only what the arguments name.
 
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail, ensure};
@@ -13,6 +14,8 @@ use super::draft::{Draft, items, parse};
 use crate::client::Client;
 use crate::commands::config::{read_secret, store_secret};
 use crate::output::{Output, message};
+
+const DEFAULT_PRIORITY: &str = "warning";
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(45);
@@ -37,22 +40,24 @@ pub(crate) struct AddArguments {
     #[arg(long, value_name = "KEY")]
     secret: Option<String>,
 
-    /// Minimum priority of alerts to route to the receiver.
-    #[arg(long, default_value = "warning", conflicts_with_all = ["archive", "replace"])]
-    priority: String,
+    /// Minimum priority of alerts to route to the receiver [default for a new receiver: warning].
+    #[arg(long, conflicts_with = "archive")]
+    priority: Option<String>,
 
     /// Add the receiver as an archive, which gets every alert and has no route.
     #[arg(long)]
     archive: bool,
 
-    /// Replace an existing receiver's settings and secret, keeping its mode and routes.
-    #[arg(long)]
-    replace: bool,
-
     /// Don't send a test alert. The test alert is routed like a real one, so it can also reach
     /// other receivers.
     #[arg(long)]
     no_test: bool,
+}
+
+impl AddArguments {
+    fn priority(&self) -> &str {
+        self.priority.as_deref().unwrap_or(DEFAULT_PRIORITY)
+    }
 }
 
 pub(super) async fn add(
@@ -61,29 +66,57 @@ pub(super) async fn add(
     output: &mut Output,
 ) -> anyhow::Result<()> {
     let name = &arguments.name;
-    let mut receiver = build_receiver(arguments)?;
+    let mut settings = parse_settings(&arguments.settings)?;
     // Prompt for the secret before fetching the configuration, which could otherwise go stale while
     // the user is typing.
     let secret = arguments.secret.as_deref().map(read_secret).transpose()?;
 
     let mut draft = Draft::fetch(client).await?;
+    let is_new = find_receiver(&draft.config, name).is_none();
 
-    if let Some((key, secret)) = arguments.secret.as_ref().zip(secret) {
-        let file = store_secret(client, secret).await?.file;
-        let key = format!("{}_file", key.trim_end_matches("_file"));
-        set(&mut receiver[&arguments.kind], &key, file.into())?;
+    // Finish the draft before storing the secret, because a rotation takes effect immediately.
+    let mut secret_name = None;
+    if let Some(key) = &arguments.secret {
+        let key = key.trim_end_matches("_file");
+        let directory = draft.secrets_directory();
+        let name = name_secret(&draft.config, directory, arguments, key)?;
+        let file = json!(directory.join(&name));
+        set(&mut settings, &format!("{key}_file"), file)?;
+        secret_name = Some(name);
     }
-    put_receiver(&mut draft.config, receiver, arguments.replace)?;
-    let needs_route = !arguments.archive && !arguments.replace;
-    if needs_route {
-        add_route(&mut draft.config["route"], name, &arguments.priority);
+    put_receiver(&mut draft.config, arguments, settings)?;
+    put_route(&mut draft.config, arguments, is_new)?;
+
+    let mut is_secret_changed = false;
+    if let Some((secret_name, secret)) = secret_name.zip(secret) {
+        is_secret_changed = store_secret(client, &secret_name, secret).await?.changed;
+        if is_secret_changed && !is_new {
+            output.line(&format!("rotated secret `{secret_name}`"))?;
+        }
+    }
+
+    if !draft.is_changed() {
+        if !is_secret_changed {
+            return Ok(output.line(&format!("already added: receiver `{name}` is up to date"))?);
+        }
+        return test(client, arguments, None, output).await;
     }
 
     let version = draft.apply(client).await?;
     output.line(&format!(
         "saved receiver `{name}` (configuration version {version})"
     ))?;
+    test(client, arguments, is_new.then_some(version), output).await
+}
 
+/// Tests a receiver, and its route too if that was just added in `route_version`.
+async fn test(
+    client: &Client,
+    arguments: &AddArguments,
+    route_version: Option<u64>,
+    output: &mut Output,
+) -> anyhow::Result<()> {
+    let name = &arguments.name;
     if arguments.no_test {
         return Ok(());
     }
@@ -91,30 +124,25 @@ pub(super) async fn add(
     if before.mode != ReceiverMode::Notify {
         return Ok(());
     }
-    if needs_route {
-        send_test_alert(client, arguments, version, &before).await?;
-        return Ok(output.line(&format!(
-            "test alert delivered to `{name}`; resolve the test incident once you see the message"
-        ))?);
-    }
-    super::test(client, name, output).await
+
+    let Some(version) = route_version else {
+        return super::test(client, name, output).await;
+    };
+    send_test_alert(client, arguments, version, &before).await?;
+    Ok(output.line(&format!(
+        "test alert delivered to `{name}`; resolve the test incident once you see the message"
+    ))?)
 }
 
-fn build_receiver(arguments: &AddArguments) -> anyhow::Result<Value> {
+fn parse_settings(arguments: &[String]) -> anyhow::Result<Value> {
     let mut settings = json!({});
-    for setting in &arguments.settings {
+    for setting in arguments {
         let (key, value) = setting
             .split_once('=')
             .context("invalid setting: expected KEY=VALUE; for a secret, use --secret KEY")?;
         set(&mut settings, key, parse_value(value)?)?;
     }
-
-    let mode = if arguments.archive {
-        "archive"
-    } else {
-        "notify"
-    };
-    Ok(json!({ "name": arguments.name, "mode": mode, &arguments.kind: settings }))
+    Ok(settings)
 }
 
 /// Parses a setting's value as a list, number or boolean. Anything else remains a string, even if
@@ -141,36 +169,114 @@ fn set(settings: &mut Value, key: &str, value: Value) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn put_receiver(config: &mut Value, receiver: Value, replace: bool) -> anyhow::Result<()> {
-    let name = receiver["name"].as_str().unwrap_or_default().to_owned();
+fn find_receiver<'a>(config: &'a Value, name: &str) -> Option<&'a Value> {
+    let receivers = config["receivers"].as_array()?;
+    receivers.iter().find(|receiver| receiver["name"] == name)
+}
+
+/// Returns the name of the uploaded secret that the receiver uses for `key`, or else a new name.
+fn name_secret(
+    config: &Value,
+    directory: &Path,
+    arguments: &AddArguments,
+    key: &str,
+) -> anyhow::Result<String> {
+    let pointer = format!("/{}/{}_file", arguments.kind, key.replace('.', "/"));
+    let current = find_receiver(config, &arguments.name)
+        .and_then(|receiver| receiver.pointer(&pointer)?.as_str())
+        .and_then(|file| Path::new(file).strip_prefix(directory).ok()?.to_str());
+    if let Some(name) = current {
+        return Ok(name.to_owned());
+    }
+
+    let is_forbidden = |character: char| !character.is_ascii_alphanumeric() && character != '-';
+    let name = format!("{}-{key}", arguments.name).replace(is_forbidden, "_");
+
+    // A receiver that was renamed still uses the secret with its old name.
+    let file = json!(directory.join(&name)).to_string();
+    ensure!(
+        !config.to_string().contains(&file),
+        "another setting uses the secret `{name}`; choose another name for the receiver"
+    );
+    Ok(name)
+}
+
+fn put_receiver(
+    config: &mut Value,
+    arguments: &AddArguments,
+    settings: Value,
+) -> anyhow::Result<()> {
+    let AddArguments { name, kind, .. } = arguments;
     let mut receivers = items(config["receivers"].take());
 
-    match receivers
-        .iter_mut()
-        .find(|existing| existing["name"] == name)
-    {
-        Some(existing) if replace => *existing = inherit_options(existing, receiver),
-        Some(_) => bail!("receiver `{name}` already exists; choose another name or use --replace"),
-        None if replace => bail!("cannot replace receiver `{name}`: it does not exist"),
-        None => receivers.push(receiver),
+    if let Some(existing) = receivers.iter_mut().find(|other| other["name"] == *name) {
+        ensure!(
+            existing.get(kind).is_some(),
+            "receiver `{name}` has a different type; choose another name, or change the type with \
+             `tiercelctl config apply`"
+        );
+        merge(&mut existing[kind], settings);
+        if arguments.archive {
+            existing["mode"] = "archive".into();
+        }
+    } else {
+        let mode = if arguments.archive {
+            "archive"
+        } else {
+            "notify"
+        };
+        receivers.push(json!({ "name": name, "mode": mode, kind: settings }));
     }
+
     config["receivers"] = receivers.into();
     Ok(())
 }
 
-/// Copies the options that all receiver types share, such as `mode`, from `existing` to `receiver`.
-/// Without this, replacing an archive's secret would turn the archive into a regular receiver with
-/// no route.
-fn inherit_options(existing: &Value, mut receiver: Value) -> Value {
-    if let Some(receiver) = receiver.as_object_mut() {
-        for key in ["mode", "delivery", "action_links", "matchers"] {
-            match existing.get(key) {
-                Some(value) => receiver.insert(key.to_owned(), value.clone()),
-                None => receiver.shift_remove(key),
-            };
+/// Overwrites the settings that `new` has, and keeps the others. `url` and `url_file` are the same
+/// setting.
+fn merge(existing: &mut Value, new: Value) {
+    match (existing, new) {
+        (Value::Object(existing), Value::Object(new)) => {
+            for (key, value) in new {
+                match key.strip_suffix("_file") {
+                    Some(inline_key) => existing.shift_remove(inline_key),
+                    None => existing.shift_remove(&format!("{key}_file")),
+                };
+                merge(existing.entry(key).or_insert(Value::Null), value);
+            }
         }
+        (existing, new) => *existing = new,
     }
-    receiver
+}
+
+/// Adds a route for a new receiver, or changes the priority of the route that was added for it.
+fn put_route(config: &mut Value, arguments: &AddArguments, is_new: bool) -> anyhow::Result<()> {
+    let name = &arguments.name;
+    if is_new && !arguments.archive {
+        add_route(&mut config["route"], name, arguments.priority());
+    } else if let Some(priority) = &arguments.priority {
+        let matcher = find_priority_matcher(&mut config["route"], name).with_context(|| {
+            format!(
+                "receiver `{name}` has custom routes; omit --priority, and change them with \
+                 `tiercelctl config apply`"
+            )
+        })?;
+        *matcher = format!("priority <= {priority}").into();
+    }
+    Ok(())
+}
+
+/// Returns the matcher of a route that looks like one from [`add_route`].
+fn find_priority_matcher<'a>(route: &'a mut Value, receiver: &str) -> Option<&'a mut Value> {
+    let matchers = route["matchers"].as_array().map(Vec::as_slice);
+    let matches_on_priority =
+        matches!(matchers, Some([Value::String(matcher)]) if matcher.starts_with("priority <= "));
+    if route["receiver"] == receiver && matches_on_priority {
+        return route.pointer_mut("/matchers/0");
+    }
+
+    let mut children = route.get_mut("routes")?.as_array_mut()?.iter_mut();
+    children.find_map(|child| find_priority_matcher(child, receiver))
 }
 
 /// Adds a route without diverting alerts from any other receiver.
@@ -222,7 +328,7 @@ async fn send_test_alert(
     // notification thread.
     let alert = json!({
         "rule": format!("Test alert for receiver {name}"),
-        "priority": arguments.priority,
+        "priority": arguments.priority(),
         "hostname": format!("test-{version}"),
         "source": "tiercelctl",
         "output": "This is a routing test. You can resolve this incident.",
@@ -242,8 +348,8 @@ async fn send_test_alert(
             .filter(|_| current.last_error_at != before.last_error_at)
         {
             bail!(
-                "{error}\nhint: the receiver was added; to fix its settings, rerun the command \
-                 with --replace and without --priority"
+                "{error}\nhint: the receiver was added; to fix it, run the command again with \
+                 the correct settings"
             );
         }
     }
@@ -256,6 +362,8 @@ async fn send_test_alert(
 
 #[cfg(test)]
 mod tests {
+    use clap::{Command, FromArgMatches as _};
+
     use super::*;
 
     fn route_to(receiver: &str) -> Value {
@@ -277,18 +385,55 @@ mod tests {
         assert_eq!(root, json!({"receiver": "log", "routes": routes}));
     }
 
+    fn arguments(line: &str) -> AddArguments {
+        let command = AddArguments::augment_args(Command::new("add").no_binary_name(true));
+        AddArguments::from_arg_matches(&command.get_matches_from(line.split(' '))).unwrap()
+    }
+
+    fn edit(config: &mut Value, line: &str) -> anyhow::Result<()> {
+        let arguments = arguments(line);
+        let is_new = find_receiver(config, &arguments.name).is_none();
+        put_receiver(config, &arguments, parse_settings(&arguments.settings)?)?;
+        put_route(config, &arguments, is_new)
+    }
+
     #[test]
-    fn replaced_archive_stays_an_archive() {
-        let existing =
-            json!({"name": "logs", "matchers": ["priority <= error"], "loki": {"url": "a"}});
-        let mut config = json!({ "receivers": [existing] });
-        let new = json!({"name": "logs", "mode": "notify", "loki": {"url": "b"}});
+    fn repeated_command_changes_only_what_differs() {
+        let mut config = json!({"route": {"receiver": "log"}});
+        let line = "chat slack channel=a --priority error";
+        edit(&mut config, line).unwrap();
+        let mut expected = config.clone();
 
-        put_receiver(&mut config, new, true).unwrap();
+        edit(&mut config, line).unwrap();
+        edit(&mut config, "chat slack").unwrap();
+        assert_eq!(config, expected);
 
-        let expected =
-            json!({"name": "logs", "matchers": ["priority <= error"], "loki": {"url": "b"}});
-        assert_eq!(config["receivers"], json!([expected]));
+        edit(&mut config, "chat slack --priority warning").unwrap();
+        expected["route"]["routes"][0] = route_to("chat");
+        assert_eq!(config, expected);
+        assert!(edit(&mut config, "chat teams").is_err());
+    }
+
+    #[test]
+    fn existing_receiver_keeps_its_other_settings() {
+        let logs = |settings| json!([{"name": "logs", "matchers": ["a"], "loki": settings}]);
+        let old = json!({"url": "a", "basic_auth": {"username": "ada", "password": "b"}});
+        let mut config = json!({ "receivers": logs(old) });
+
+        edit(&mut config, "logs loki basic_auth.password_file=/b").unwrap();
+
+        let new = json!({"url": "a", "basic_auth": {"username": "ada", "password_file": "/b"}});
+        assert_eq!(config["receivers"], logs(new));
+    }
+
+    #[test]
+    fn renamed_receiver_keeps_its_secret_to_itself() {
+        let config = json!({"receivers": [{"name": "team", "slack": {"url_file": "/s/chat-url"}}]});
+        let name = |line| name_secret(&config, Path::new("/s"), &arguments(line), "url").ok();
+
+        assert_eq!(name("team slack").as_deref(), Some("chat-url"));
+        assert_eq!(name("ops.eu slack").as_deref(), Some("ops_eu-url"));
+        assert_eq!(name("chat slack"), None);
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! Edits the shared configuration for commands such as `receiver add`.
 
+use std::path::Path;
+
 use anyhow::Context as _;
 use serde_json::Value;
 use tiercel_rest::{Config, ConfigChange, NewConfig};
@@ -27,6 +29,16 @@ impl Draft {
             config: parse(&base.text)?,
             base,
         })
+    }
+
+    /// Returns the directory that holds the uploaded secrets on each member.
+    pub(super) fn secrets_directory(&self) -> &Path {
+        Path::new(&self.base.secrets_directory)
+    }
+
+    /// Returns whether applying the draft would create a version.
+    pub(super) fn is_changed(&self) -> bool {
+        parse(&self.base.text).ok().as_ref() != Some(&self.config)
     }
 
     /// Applies the draft and waits until it is active on the member that the client is connected

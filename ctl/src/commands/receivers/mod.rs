@@ -16,7 +16,8 @@ const RECEIVERS: &str = "/api/v1/receivers";
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum ReceiverCommand {
-    /// Add a receiver, its secret and a route, and then send a test alert.
+    /// Add a receiver, its secret and a route, and then send a test alert. If the receiver exists,
+    /// change only the secret and the settings that you specify.
     Add(add::AddArguments),
     /// Remove a receiver and its routes.
     Remove {
