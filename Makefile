@@ -131,6 +131,11 @@ test-packages: ## test the `make packages` artifacts with the tutorials and task
 	@dev/packages/test.sh
 	@dev/packages/test-debian-11.sh
 	@dev/packages/test-images.sh
+	@$(MAKE) test-ansible
+
+test-ansible: ## run the Ansible playbook repeatedly on five hosts, with the `make packages` artifacts (as root)
+	@dev/setup.sh ansible
+	@dev/packages/test-ansible.sh
 
 test-release: ## publish the `make release` artifacts to a local registry and verify them (as root)
 	@dev/setup.sh release

@@ -5,8 +5,8 @@
 # New services stay disabled, existing ones are not restarted, no package is removed, and the
 # default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
-#   setup.sh build|cross|test|test-all|lab|detection|docs|packages|release|test-packages|cluster|
-#            publish|kernels|fuzz|check|bench|bench-sensor
+#   setup.sh build|cross|test|test-all|lab|ansible|detection|docs|packages|release|test-packages|
+#            cluster|publish|kernels|fuzz|check|bench|bench-sensor
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -140,11 +140,12 @@ need_packages() {
     need openssl openssl
     need systemd-nspawn systemd-container
   fi
-  if [[ $task =~ ^(lab|detection|test|test-all)$ ]]; then
+  if [[ $task =~ ^(lab|ansible|detection|test|test-all)$ ]]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
-  if [ "$task" = lab ]; then
+  if [ "$task" = ansible ]; then need ansible-playbook ansible-core; fi
+  if [ "$task" = lab ] || [ "$task" = ansible ]; then
     need systemd-nspawn systemd-container
     need ip iproute2
     need pgrep procps
@@ -638,7 +639,7 @@ need_rust
 case $task in
   build | bench-sensor) ;;
   cross) need_rust_for_arm64 ;;
-  lab) need_images lab ;;
+  lab | ansible) need_images lab ;;
   detection) need_images detection debian-13 ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
@@ -700,7 +701,7 @@ case $task in
     need_ruff
     need_web_packages
     ;;
-  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, detection, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, ansible, detection, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
 esac
 
 run_plan
