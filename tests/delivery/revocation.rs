@@ -247,12 +247,41 @@ fn revoked_preloaded_token_stays_revoked_after_a_restart() {
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
     let node = fleet.start_agent("node", 0, join);
     wait_for_readyz(&node, "revoked or expired agent token");
-    fleet.run_until("tiercelctl agents token list", "no tokens");
+    fleet.run_until("tiercelctl agents token list | grep -w web", "revoked");
+    fleet.run_until(
+        "tiercelctl cluster doctor || true",
+        "host web can't enroll: its join token is revoked",
+    );
 
     // A new token in the same file works.
     fleet.run_until("printf rotated >> shared", "");
     restart(&mut fleet);
     fleet.run_until("tiercelctl agents list", "connected");
+    fleet.run_until("! tiercelctl cluster doctor | grep join_tokens", "");
+}
+
+#[test]
+fn replaced_host_is_locked_out_and_reported() {
+    let fleet = Fleet::start("replace-agent");
+    let start = |directory: &str| {
+        let token = format!("{directory}.token");
+        fleet.run_until(&format!("cp shared {token}"), "");
+        let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join(&token)});
+        fleet.start_agent(directory, 0, join)
+    };
+    let mut old = start("old");
+    fleet.run_until("tiercelctl agents list", "connected");
+
+    // The new host keeps trying until the old one is gone.
+    let new = start("new");
+    wait_for_readyz(&new, "web is already connected");
+    old.terminate().unwrap();
+    fleet.run_until("tiercelctl alerts list -o json", "agent replaced");
+    fleet.run_until("tiercelctl agents list", "connected");
+
+    fleet.run_until("cp old.pem copy.pem", "");
+    let copy = fleet.start_agent("copy", 1, Value::Null);
+    wait_for_readyz(&copy, "another host has enrolled under this agent's name");
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! member or agent component.
 
 mod alerts;
+mod join_tokens;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,6 +106,7 @@ impl Monitor {
                 .warn(Check::Config, &warning, LOSS_WARNING_DURATION);
         }
         self.update_receivers(&health);
+        join_tokens::update(&self.cluster);
         self.warn_about_dead_letters();
         self.warn_about_exhausted_quotas();
 

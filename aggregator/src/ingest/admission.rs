@@ -23,6 +23,8 @@ static LAST_LOGGED_SECOND: AtomicU64 = AtomicU64::new(0);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Rejection {
     Revoked,
+    /// Another host has enrolled under the certificate's name.
+    Replaced,
     /// The certificate expired at the given time but can still be renewed.
     Expired(UnixMillis),
     /// The certificate expired at the given time and can't be renewed, for the given reason.
@@ -33,6 +35,9 @@ impl Rejection {
     pub(super) fn for_peer(cluster: &Cluster, peer: &Peer, ca: Option<&AgentCa>) -> Option<Self> {
         if is_revoked(cluster, peer) {
             return Some(Self::Revoked);
+        }
+        if is_replaced(cluster, peer) {
+            return Some(Self::Replaced);
         }
 
         let expired_at = UnixMillis::from(peer.not_after);
@@ -56,6 +61,10 @@ impl Rejection {
     fn describe(&self) -> String {
         match self {
             Self::Revoked => format!("this agent's certificate was revoked; {REJOIN_HINT}"),
+            Self::Replaced => format!(
+                "another host has enrolled under this agent's name; give this host a unique name, \
+                 {REJOIN_HINT}"
+            ),
             Self::Expired(at) => format!(
                 "this agent's certificate expired at {}; renew it with `tiercel-certs renew`, or \
                  {REJOIN_HINT}",
@@ -86,6 +95,8 @@ impl Rejection {
         }
 
         let check = match self {
+            // The agent list's entry belongs to the new host.
+            Self::Replaced => return self.into(),
             Self::Revoked => Check::Revocation,
             Self::Expired(_) | Self::Unrenewable(..) => Check::Certificate,
         };
@@ -114,7 +125,7 @@ impl From<Rejection> for Status {
     fn from(rejection: Rejection) -> Self {
         match rejection {
             Rejection::Expired(_) => Self::unauthenticated(rejection.describe()),
-            Rejection::Revoked | Rejection::Unrenewable(..) => {
+            Rejection::Revoked | Rejection::Replaced | Rejection::Unrenewable(..) => {
                 Self::permission_denied(rejection.describe())
             }
         }
@@ -125,6 +136,11 @@ impl From<Rejection> for Status {
 fn is_removed(cluster: &Cluster, peer: &Peer) -> bool {
     let removed_at = cluster.read(|state| state.agents().removed_at(peer.identity.name()));
     removed_at >= Some(peer.not_before.into())
+}
+
+pub(super) fn is_replaced(cluster: &Cluster, peer: &Peer) -> bool {
+    let replaced_at = cluster.read(|state| state.revocations().replaced_at(peer.identity.name()));
+    replaced_at >= Some(peer.not_before.into())
 }
 
 pub(super) fn is_revoked(cluster: &Cluster, peer: &Peer) -> bool {

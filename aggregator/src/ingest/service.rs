@@ -237,7 +237,9 @@ impl Service {
         };
         match Rejection::for_peer(cluster, peer(&request)?, Some(ca)) {
             None | Some(Rejection::Expired(_)) => {}
-            Some(rejection @ (Rejection::Revoked | Rejection::Unrenewable(..))) => {
+            Some(
+                rejection @ (Rejection::Revoked | Rejection::Replaced | Rejection::Unrenewable(..)),
+            ) => {
                 return Err(rejection.into());
             }
         }

@@ -26,7 +26,7 @@ use tokio_util::sync::CancellationToken;
 use tonic::Status;
 use tracing::{debug, info, trace, warn};
 
-use super::admission::{Rejection, is_revoked};
+use super::admission::{Rejection, is_replaced, is_revoked};
 use super::bundles::{BundleSync, PendingStatus, limit_status};
 use super::parse_queue::{BatchOutline, ParseQueue, decode_batch};
 use super::settings::ReportedSettings;
@@ -234,6 +234,8 @@ impl Session {
                     // Record a revoked agent as stopped so that it can rejoin immediately.
                     self.record_heartbeat(Presence::Stopping(StopCause::Unspecified));
                     return Err(Rejection::Revoked.into());
+                } else if is_replaced(&self.submitter.cluster, &self.peer) {
+                    return Err(Rejection::Replaced.into());
                 },
                 Some(response) = self.in_flight.next(), if !self.in_flight.is_empty() => {
                     let sent = self.responses.send_timeout(Ok(response?), SEND_TIMEOUT);

@@ -75,8 +75,8 @@ pub use alert::{
     StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
-    Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
-    NotificationInfo, NotificationState, OpenClaim, State, direct_id,
+    AgentReplacement, Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification,
+    NewCluster, NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change, Creator};
 pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
@@ -90,7 +90,10 @@ pub use delivery::attempt::{AttemptResult, Completion, FailureReason, Owner};
 pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
 pub use exec::Exec;
-pub use fleet::agent_tokens::{AgentToken, AgentTokenChange};
+pub use fleet::agent_tokens::{
+    AgentToken, AgentTokenChange, AgentTokens, EnrollmentRejection, IssuedToken, TokenLimit,
+    TokenStatus,
+};
 pub use fleet::agents::Presence;
 pub use fleet::agents::{
     Absence, Agent, AgentChange, AgentReport, AgentState, AgentUpdate, AgentUpdates, Agents,

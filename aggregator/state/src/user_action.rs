@@ -6,9 +6,9 @@ use tiercel_proto::AlertId;
 use uuid::Uuid;
 
 use super::{
-    AccountChange, AgentTokenChange, BundleChange, Change, Decision, KeyHandover, NewConfig,
-    NewRevocation, NotificationId, RuleSet, SecretHash, SeenIncident, Silence, UnixMillis,
-    WatchChange,
+    AccountChange, AgentReplacement, AgentTokenChange, BundleChange, Change, Decision,
+    EnrollmentRejection, KeyHandover, NewConfig, NewRevocation, NotificationId, RuleSet,
+    SecretHash, SeenIncident, Silence, UnixMillis, WatchChange,
 };
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -57,11 +57,21 @@ pub enum UserAction {
     ChangeAccount(AccountChange),
     /// Changes an agent join token.
     ChangeAgentToken(AgentTokenChange),
-    /// Records that an agent was issued a certificate, and adds it to the registry.
+    /// Records that an agent was issued a certificate, and adds it to the registry. With a join
+    /// token, the name must be new.
     EnrollAgent {
         agent: Text,
         /// The join token to redeem, or `None` if Kubernetes vouched for the node.
         token_hash: Option<SecretHash>,
+    },
+    /// Like [`Self::EnrollAgent`], for a name that another host has used.
+    ReplaceAgent(Box<AgentReplacement>),
+    /// Records that a host with one of the cluster's join tokens couldn't enroll. This isn't audited,
+    /// because the host could flood the audit log.
+    RejectEnrollment {
+        agent: Text,
+        token_hash: SecretHash,
+        reason: EnrollmentRejection,
     },
     /// Adds an audit log entry for an action outside the replicated state, such as a backup.
     Audit(Change),

@@ -56,10 +56,14 @@ pub(crate) enum AgentTokenCommand {
         /// Token lifetime, up to one year.
         #[arg(long, default_value = "24h", value_name = "DURATION")]
         expires_in: String,
+        /// Let the hosts power off or vanish without an alert, as in an autoscaling group.
+        #[arg(long)]
+        ephemeral: bool,
     },
-    /// List valid tokens.
+    /// List the tokens that are valid or need attention.
     List,
-    /// Revoke tokens. Agents that already joined are not affected.
+    /// Revoke tokens. Agents that already joined are not affected. Revoke a token again to stop
+    /// reporting the hosts that still try to use it.
     Revoke {
         /// IDs, as shown by `agents token list`.
         #[arg(required = true)]
@@ -114,11 +118,13 @@ async fn run_token(
             cluster,
             uses,
             expires_in,
+            ephemeral,
         } => {
             let token = NewAgentToken {
                 cluster: cluster.clone(),
                 uses: Some(*uses),
                 expires_in: Some(expires_in.clone()),
+                ephemeral: *ephemeral,
             };
             let added: TokenAdded = client.post(TOKENS, &token).await?;
             if output.is_structured() {
@@ -166,14 +172,25 @@ async fn print_join_command(
 }
 
 fn token_table(tokens: &[AgentToken]) -> Table {
-    let mut table = Table::new(&["ID", "USES", "EXPIRES", "CLUSTER"]);
+    let mut table = Table::new(&[
+        "ID",
+        "USES",
+        "EXPIRES",
+        "STATUS",
+        "EPHEMERAL",
+        "CLUSTER",
+        "REJECTED HOSTS",
+    ]);
     for token in tokens {
         let uses = token.uses.map(|uses| uses.to_string());
         table.row(&[
             &token.id,
             uses.as_deref().unwrap_or("unlimited"),
             token.expires_at.as_deref().unwrap_or("never"),
+            &token.status,
+            if token.ephemeral { "yes" } else { "no" },
             &token.cluster,
+            &token.rejected_hosts.join(", "),
         ]);
     }
     table

@@ -131,6 +131,9 @@ internal_rules! {
     AgentNotRestarted(Cluster, SILENCEABLE) = "Tiercel internal: agent not restarted",
     /// Its certificate is revoked or expired.
     AgentRejected(Cluster, SILENCEABLE) = "Tiercel internal: agent rejected",
+    /// A host [took over the name](../tasks/agents.md#replace-a-host) of one that was still
+    /// expected.
+    AgentReplaced(Cluster, SILENCEABLE) = "Tiercel internal: agent replaced",
     /// A missing agent is back.
     AgentOnline(Cluster, SILENCEABLE) = "Tiercel internal: agent online",
     /// Kubernetes removed the node.

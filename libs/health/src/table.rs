@@ -43,6 +43,8 @@ pub enum ComponentKind {
     Members,
     /// Run `tiercelctl agents list`.
     Agents,
+    /// Run `tiercelctl agents token list`.
+    JoinTokens,
     /// Fix the receiver.
     Receiver,
 
@@ -149,6 +151,7 @@ impl ComponentKind {
             | Self::History
             | Self::Backups
             | Self::Incidents
+            | Self::JoinTokens
             | Self::Receiver
             | Self::KubernetesAudit
             | Self::Metadata
@@ -268,6 +271,11 @@ checks! {
     /// Degraded if a host is [unprotected](../tasks/agents.md#unprotected-hosts), other than during
     /// a restart.
     Agents in Agents,
+    /// Degraded if a [join token](../tasks/agents.md#join-tokens) that is in use is close to or past
+    /// its expiration or its last use.
+    TokenLimit in JoinTokens,
+    /// Degraded if a host with one of the cluster's join tokens can't enroll.
+    RejectedHosts in JoinTokens,
     /// Fails if the last delivery attempt failed, or no member can use the receiver. Degraded if
     /// the leader can't use it, or it has
     /// [dead letters](../tasks/notifications.md#failed-notifications) from the last 15 minutes or
@@ -366,7 +374,13 @@ impl Check {
     pub fn is_cluster_wide(self) -> bool {
         matches!(
             self,
-            Self::ClusterTime | Self::Hold | Self::Members | Self::Agents | Self::Receiver
+            Self::ClusterTime
+                | Self::Hold
+                | Self::Members
+                | Self::Agents
+                | Self::TokenLimit
+                | Self::RejectedHosts
+                | Self::Receiver
         )
     }
 }

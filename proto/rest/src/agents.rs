@@ -105,7 +105,7 @@ string_enum! {
     }
 }
 
-/// All valid agent join tokens.
+/// The agent join tokens that are valid or need attention.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct AgentTokens {
@@ -126,6 +126,12 @@ pub struct AgentToken {
     pub uses: Option<u32>,
     /// When the token expires. Absent if it never does.
     pub expires_at: Option<String>,
+    /// Whether the token's hosts may disappear without being reported.
+    pub ephemeral: bool,
+    /// `valid`, `used up`, `expired` or `revoked`.
+    pub status: String,
+    /// Up to 10 hosts that failed to enroll with the token in the last 15 minutes.
+    pub rejected_hosts: Vec<String>,
 }
 
 /// Creates an agent join token.
@@ -138,13 +144,16 @@ pub struct NewAgentToken {
     pub uses: Option<NonZeroU32>,
     /// Time until the token expires, at most `1year`. Default: `24h`.
     pub expires_in: Option<String>,
+    /// Whether the token's hosts may disappear without being reported, as in an autoscaling group.
+    #[serde(default)]
+    pub ephemeral: bool,
 }
 
-/// Returns the command that enrolls a host as an agent. `server` is a member's API address, as
-/// `host:port`.
-pub fn agent_join_command(server: &str, token: &Secret) -> String {
+/// Returns the command that enrolls a host as an agent. `servers` is a comma-separated list of API
+/// addresses, each as `host:port`.
+pub fn agent_join_command(servers: &str, token: &Secret) -> String {
     // `echo` is a shell builtin, which keeps the token out of process arguments.
-    format!("echo {} | tiercel-agent join --server {server}", token.0)
+    format!("echo {} | tiercel-agent join --server {servers}", token.0)
 }
 
 /// A host that could not be queried.

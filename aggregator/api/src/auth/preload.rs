@@ -20,7 +20,8 @@ pub async fn preload_agent_token(api: Api) {
     }
 
     api.view.read(&mut |state| {
-        if state.agent_tokens().all(|(_, token)| token.hash != hash) {
+        let found = state.agent_tokens().find(&hash);
+        if !found.is_some_and(|(_, issued)| issued.is_valid(state.now())) {
             warn!(
                 "the token in `agent_ca.token_file` was revoked or replaced and can no longer \
                  enroll agents; write a new token to the file and restart, or remove the setting"
@@ -38,7 +39,7 @@ pub(crate) async fn ensure_preloaded(api: &Api) -> Result<(), ApiError> {
     };
     let mut is_known = false;
     api.view
-        .read(&mut |state| is_known = state.is_known_agent_token(&hash));
+        .read(&mut |state| is_known = state.agent_tokens().contains(&hash));
     if is_known {
         return Ok(());
     }

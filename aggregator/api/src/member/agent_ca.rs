@@ -71,16 +71,19 @@ pub struct IssueTimes {
     pub cluster: UnixMillis,
     /// The members' wall-clock time, which is used to verify certificates.
     pub wall: UnixMillis,
-    /// When the agent was last revoked or removed. The validity period must start after this time.
+    /// When the agent was last revoked, removed or replaced. The validity period must start after
+    /// this time.
     pub invalidated_at: Option<UnixMillis>,
 }
 
 impl IssueTimes {
-    /// Returns when an agent was last revoked or removed.
+    /// Returns when an agent was last revoked, removed or replaced.
     pub fn invalidated_at(state: &tiercel_state::State, agent: &str) -> Option<UnixMillis> {
         let revocation = state.revocations().get(Role::Agent, agent);
         let revoked_at = revocation.map(|revocation| revocation.at);
-        revoked_at.max(state.agents().removed_at(agent))
+        revoked_at
+            .max(state.agents().removed_at(agent))
+            .max(state.revocations().replaced_at(agent))
     }
 
     fn validity(self) -> Validity {
@@ -91,8 +94,7 @@ impl IssueTimes {
         // valid.
         validity.not_before -= Duration::from_hours(24);
 
-        // The validity period must start after the last revocation or removal. Certificate
-        // timestamps have one-second resolution, so round up.
+        // Certificate timestamps have one-second resolution, so round up.
         let next_second = self
             .invalidated_at
             .map_or(0, |at| (at.0 / 1_000 + 1) * 1_000);

@@ -8,6 +8,7 @@ mod bundles;
 mod cluster;
 mod day;
 mod dead_letters;
+mod enrollment;
 mod exec_sessions;
 mod incidents;
 mod messages;

@@ -1,19 +1,22 @@
 //! `/api/v1/agent-tokens`: join tokens and agent enrollment.
 
+use std::net::IpAddr;
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
 use axum::http::request::Parts;
-use tiercel_alert::split_cluster;
+use metrics::counter;
+use tiercel_alert::{Alert, FieldValue, InternalRule, Priority, Text, split_cluster};
 use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
-    AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Creator, Revocation, SecretHash,
-    UnixMillis, UserAction, rfc3339,
+    AgentReplacement, AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change,
+    Creator, EnrollmentRejection, Revocation, SecretHash, Sender, UnixMillis, UserAction,
+    UserActionError, internal_alert, rfc3339,
 };
-use tiercel_tls::{Role, check_cluster_name, is_same_host};
+use tiercel_tls::{Identity, Role, check_cluster_name, is_same_host};
 
 use crate::auth::{Principal, ensure_preloaded, new_secret, sha256};
 use crate::resources::audit::apply_user_action;
@@ -27,7 +30,11 @@ use crate::{AgentCa, Api, ApiError, IssueError, IssueTimes, Kubernetes};
 const LIFETIME_DEFAULT: Duration = Duration::from_hours(24);
 const LIFETIME_MAX: Duration = Duration::from_hours(366 * 24);
 
-/// Lists valid tokens.
+/// How far a replacement's certificate is backdated, for hosts with slow clocks. Every other
+/// certificate is backdated further, so the previous host's starts earlier.
+const REPLACEMENT_BACKDATE_MS: u64 = 60_000;
+
+/// Lists the tokens that are valid, or that the `join_tokens` component reports.
 pub(crate) async fn list(
     State(api): State<Arc<Api>>,
     UrlQuery(consistency): UrlQuery<Consistency>,
@@ -36,14 +43,23 @@ pub(crate) async fn list(
     let now = api.view.now();
     let mut tokens = Vec::new();
     api.view.read(&mut |state| {
-        let valid = state
-            .agent_tokens()
-            .filter(|(_, token)| token.is_valid(now));
-        tokens.extend(valid.map(|(id, token)| rest::AgentToken {
-            id: id.to_string(),
-            cluster: token.cluster.to_string(),
-            uses: token.remaining_uses,
-            expires_at: token.expires_at.map(rfc3339),
+        let all = state.agent_tokens();
+        let listed = all.iter().filter(|(_, issued)| {
+            issued.is_valid(now)
+                || issued.rejected_hosts(now).next().is_some()
+                || all.limit_to_report(issued, now).is_some()
+        });
+        tokens.extend(listed.map(|(id, issued)| {
+            let rejected_hosts = issued.rejected_hosts(now);
+            rest::AgentToken {
+                id: id.to_string(),
+                cluster: issued.token.cluster.to_string(),
+                uses: issued.token.remaining_uses,
+                expires_at: issued.token.expires_at.map(rfc3339),
+                ephemeral: issued.token.is_ephemeral,
+                status: issued.status(now).to_string(),
+                rejected_hosts: rejected_hosts.map(|(name, _)| name.to_string()).collect(),
+            }
         }));
     });
     Ok(Json(rest::AgentTokens { tokens }))
@@ -58,6 +74,7 @@ pub(crate) async fn create(
         cluster,
         uses,
         expires_in,
+        ephemeral,
     }): Json<rest::NewAgentToken>,
 ) -> Result<Json<rest::TokenAdded>, ApiError> {
     let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
@@ -101,6 +118,7 @@ pub(crate) async fn create(
             cluster: cluster.unwrap_or_default().into(),
             expires_at: Some(expires_at),
             remaining_uses: Some(uses),
+            is_ephemeral: ephemeral,
             creator: Some(Creator {
                 author: principal.author.clone(),
                 at: now,
@@ -130,24 +148,87 @@ pub(crate) async fn revoke(
 /// Enrolls a host as an agent and issues its certificate.
 pub(crate) async fn join(
     State(api): State<Arc<Api>>,
+    request: Parts,
     Json(body): Json<rest::NewAgent>,
 ) -> Result<Json<rest::AgentAdded>, ApiError> {
-    let rest::NewAgent {
-        name,
-        token: rest::Secret(token),
-        signing_request,
-    } = body;
-    let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
+    let client = api.auth.client_address(&request).to_canonical();
+    let certificate = enroll(&api, &body, client).await.inspect_err(|_| {
+        counter!(
+            description: "Failed requests to enroll an agent, including those with an unknown token.",
+            "tiercel_aggregator_enrollments_failed_total",
+        )
+        .increment(1);
+    })?;
 
-    let Enrollment { credential, author } = verify_token(&api, ca, &token, &name).await?;
-    let times = IssueTimes {
-        invalidated_at: check_name(&api, &name, &credential)?,
+    let members = api.view.status().members.into_iter();
+    Ok(Json(rest::AgentAdded {
+        certificate,
+        aggregators: members.map(|member| member.member.ingest).collect(),
+    }))
+}
+
+/// Returns the new agent's certificate.
+async fn enroll(api: &Api, body: &rest::NewAgent, client: IpAddr) -> Result<String, ApiError> {
+    let ca = api.agent_ca.as_ref().ok_or_else(no_ca)?;
+    let enrollment = verify_token(api, ca, &body.token.0, &body.name).await?;
+
+    let mut times = IssueTimes {
+        invalidated_at: None,
         cluster: api.view.now(),
         wall: api.view.wall_time(),
     };
+    let mut checked = None;
+    api.view.read(&mut |state| {
+        times.invalidated_at = IssueTimes::invalidated_at(state, &body.name);
+        checked = Some(enrollment.check(state, times));
+    });
 
-    let certificate = ca
-        .issue(&name, &signing_request, times)
+    let action = match checked.expect("`read` calls the closure") {
+        Ok(Plan::Add) => UserAction::EnrollAgent {
+            agent: body.name.as_str().into(),
+            token_hash: enrollment.credential.token_hash(),
+        },
+        Ok(Plan::Repeat) => {
+            UserAction::AuditOnce(Change::new("repeat agent join", &body.name, "", ""))
+        }
+        Ok(Plan::Replace { token_hash, at }) => {
+            times.invalidated_at = Some(at);
+            let config = api.config.get();
+            let alert = enrollment.replacement_alert(client, times.cluster);
+            let alert = config
+                .router
+                .route((&alert).into(), Sender::cluster(), times.cluster)
+                .expect("the alert has a rule and a priority");
+
+            UserAction::ReplaceAgent(Box::new(AgentReplacement {
+                agent: body.name.as_str().into(),
+                token_hash,
+                replaced_at: at,
+                alert,
+                policy: config.policy,
+            }))
+        }
+        Ok(Plan::Defer) => return Err(concurrent_enrollment()),
+        Err((reason, error)) => {
+            enrollment.record_rejection(api, reason, client).await;
+            return Err(error);
+        }
+    };
+    let certificate = issue(ca, body, times)?;
+
+    // Commit only after issuing the certificate, so that a failed request doesn't use up the token.
+    let author = enrollment.author;
+    match api.view.apply_user_action(author.clone(), action).await? {
+        Ok(()) => tracing::info!(agent = body.name, %author, "agent joined"),
+        Err(UserActionError::NotFound) => return Err(invalid_token()),
+        Err(UserActionError::Outdated) => return Err(concurrent_enrollment()),
+        Err(error) => return Err(error.into()),
+    }
+    Ok(certificate)
+}
+
+fn issue(ca: &AgentCa, body: &rest::NewAgent, times: IssueTimes) -> Result<String, ApiError> {
+    ca.issue(&body.name, &body.signing_request, times)
         .map_err(|error| match error {
             IssueError::Request(error) => ApiError::InvalidParameter {
                 message: error.to_string(),
@@ -162,30 +243,7 @@ pub(crate) async fn join(
                             .to_owned(),
                 }
             }
-        })?;
-
-    // Commit only after issuing the certificate, so that a failed request doesn't use up the token.
-    let action = UserAction::EnrollAgent {
-        agent: name.as_str().into(),
-        token_hash: match credential {
-            Credential::JoinToken(hash) => Some(hash),
-            Credential::PodToken { .. } => None,
-        },
-    };
-    api.view.apply_user_action(author.clone(), action).await??;
-    tracing::info!(agent = name, %author, "agent joined");
-
-    let aggregators = api
-        .view
-        .status()
-        .members
-        .into_iter()
-        .map(|member| member.member.ingest)
-        .collect();
-    Ok(Json(rest::AgentAdded {
-        certificate,
-        aggregators,
-    }))
+        })
 }
 
 /// The author recorded in the audit log when an agent enrolls with its pod's service account token.
@@ -200,6 +258,13 @@ enum Credential {
 }
 
 impl Credential {
+    fn token_hash(&self) -> Option<SecretHash> {
+        match self {
+            Self::JoinToken(hash) => Some(*hash),
+            Self::PodToken { .. } => None,
+        }
+    }
+
     /// Returns whether the credential is known to postdate the revocation. Such a credential can't
     /// have been stolen along with the revoked agent's key. For a pod token, the node itself must
     /// be newer than the revocation, because a compromised node can always get fresh pod tokens.
@@ -211,100 +276,212 @@ impl Credential {
     }
 }
 
-/// A verified credential and its name in the audit log.
-struct Enrollment {
+/// A request with a credential that the cluster recognizes, although it may no longer be valid.
+struct Enrollment<'a> {
+    name: &'a str,
     credential: Credential,
+    /// The Kubernetes cluster that the credential is for.
+    cluster: Text,
+    /// The credential's name in the audit log.
     author: Author,
 }
 
-/// Rejects a name that belongs to a connected agent, or to a revoked agent unless `credential` is
-/// newer than the revocation. Names that appear to refer to the same host are treated as equal, so
-/// the revoked agent `thief` can't rejoin as `thief.example.org`.
-///
-/// Returns the time at which this exact name was last revoked or removed, if any.
-fn check_name(
-    api: &Api,
+/// What to do with an acceptable request.
+enum Plan {
+    Add,
+    /// Issue another certificate without using the token again, because the first response was
+    /// probably lost. If it wasn't, the `identity` component reports the two hosts.
+    Repeat,
+    /// Invalidate the certificates that start by this time.
+    Replace {
+        token_hash: SecretHash,
+        at: UnixMillis,
+    },
+    /// The previous host's certificate is too new to invalidate.
+    Defer,
+}
+
+/// A rejection as it is recorded, and as the host sees it.
+type Rejection = (EnrollmentRejection, ApiError);
+
+impl Enrollment<'_> {
+    fn check(&self, state: &tiercel_state::State, times: IssueTimes) -> Result<Plan, Rejection> {
+        let Credential::JoinToken(token_hash) = self.credential else {
+            return self.check_name(state).map(|()| Plan::Add);
+        };
+
+        let is_repeated = state.is_repeated_enrollment(self.name, &token_hash, times.cluster);
+        let token = state.agent_tokens().find(&token_hash);
+        if !is_repeated && !token.is_some_and(|(_, issued)| issued.is_valid(times.cluster)) {
+            return Err((EnrollmentRejection::InvalidToken, invalid_token()));
+        }
+        self.check_name(state)?;
+
+        if is_repeated {
+            return Ok(Plan::Repeat);
+        }
+        if !state.is_known_agent(self.name) {
+            return Ok(Plan::Add);
+        }
+
+        // Never postdate the certificate, or a revocation right afterward wouldn't cover it.
+        let now = times.cluster.min(times.wall);
+        let earliest = state.revocations().next_replacement_at(self.name);
+        if earliest.is_some_and(|at| at.plus_ms(1_000) > now) {
+            return Ok(Plan::Defer);
+        }
+        let backdated = UnixMillis(now.0.saturating_sub(REPLACEMENT_BACKDATE_MS));
+        let at = backdated.max(earliest.max(times.invalidated_at).unwrap_or(backdated));
+        Ok(Plan::Replace { token_hash, at })
+    }
+
+    fn check_name(&self, state: &tiercel_state::State) -> Result<(), Rejection> {
+        let name = self.name;
+        check_cluster(name, &self.cluster)
+            .map_err(|error| (EnrollmentRejection::WrongCluster, error))?;
+        check_syntax(name).map_err(|error| (EnrollmentRejection::InvalidName, error))?;
+        check_not_revoked(state, name, &self.credential)
+            .map_err(|error| (EnrollmentRejection::NameRevoked, error))?;
+        check_not_connected(state, name).map_err(|error| (EnrollmentRejection::NameInUse, error))
+    }
+
+    /// Logs the rejection of a join token's holder and records it for the `join_tokens` component,
+    /// unless that would be too frequent.
+    async fn record_rejection(&self, api: &Api, reason: EnrollmentRejection, client: IpAddr) {
+        let Some(token_hash) = self.credential.token_hash() else {
+            return;
+        };
+        // The name ends up in notifications, so it can't be arbitrary text.
+        let agent = check_syntax(self.name).map_or("(invalid name)", |()| self.name);
+
+        let now = api.view.now();
+        let mut is_due = false;
+        api.view.read(&mut |state| {
+            let token = state.agent_tokens().find(&token_hash);
+            is_due = token.is_some_and(|(_, issued)| issued.is_rejection_due(agent, now));
+        });
+        if !is_due {
+            return;
+        }
+
+        let author = self.author.clone();
+        tracing::warn!(agent, %author, %client, ?reason, "rejected enrollment");
+        let action = UserAction::RejectEnrollment {
+            agent: agent.into(),
+            token_hash,
+            reason,
+        };
+        // If this fails, the host's next attempt is recorded.
+        api.view.apply_user_action(author, action).await.ok();
+    }
+
+    fn replacement_alert(&self, client: IpAddr, now: UnixMillis) -> Alert {
+        let name = self.name;
+        let token = &self.author.name;
+        let message = format!(
+            "A host at {client} enrolled as {name} with join token {token}, and the previous \
+             host's certificate no longer works. If you didn't replace or reinstall {name}, revoke \
+             the token and run `tiercelctl revoke agent {name}`."
+        );
+
+        let text = |name: &str, value: &str| (Text::from(name), FieldValue::Text(value.into()));
+        Alert {
+            hostname: name.into(),
+            fields: vec![
+                text("agent.name", name),
+                text("origin.name", "enrollment"),
+                text("request.author", &self.author.to_string()),
+                text("request.source", &client.to_string()),
+            ],
+            ..internal_alert(
+                InternalRule::AgentReplaced,
+                Priority::Warning,
+                &message,
+                now,
+            )
+        }
+    }
+}
+
+fn check_syntax(name: &str) -> Result<(), ApiError> {
+    let hint = "change the hostname or set `node.name`";
+    Identity::new("any", Role::Agent, name)
+        .map(drop)
+        .map_err(|error| ApiError::invalid_parameter("name", error, hint))
+}
+
+/// Rejects a revoked name unless `credential` is newer than the revocation. Names that appear to
+/// refer to the same host are treated as equal, so `thief` can't rejoin as `thief.example.org`.
+fn check_not_revoked(
+    state: &tiercel_state::State,
     name: &str,
     credential: &Credential,
-) -> Result<Option<UnixMillis>, ApiError> {
+) -> Result<(), ApiError> {
     // Naming the aggregators' Kubernetes cluster must not let its revoked nodes back in.
     let former_name = match credential {
         Credential::JoinToken(_) => name,
         Credential::PodToken { .. } => split_cluster(name).0,
     };
+    let revoked = state
+        .revocations()
+        .iter()
+        .filter(|((role, other), _)| {
+            *role == Role::Agent && (is_same_host(name, other) || is_same_host(former_name, other))
+        })
+        .find(|(_, revocation)| !credential.is_newer_than(revocation));
+    let Some(((_, revoked), _)) = revoked else {
+        return Ok(());
+    };
 
-    let mut invalidated_at = None;
-    let mut revoked = None;
-    let mut connected = None;
-    api.view.read(&mut |state| {
-        invalidated_at = IssueTimes::invalidated_at(state, name);
-        revoked = state
-            .revocations()
-            .iter()
-            .filter(|((role, other), _)| {
-                *role == Role::Agent
-                    && (is_same_host(name, other) || is_same_host(former_name, other))
-            })
-            .find(|(_, revocation)| !credential.is_newer_than(revocation))
-            .map(|((_, other), _)| other.clone());
-        connected = state
-            .agents()
-            .iter()
-            .find(|(other, agent)| {
-                agent.state == AgentState::Connected && is_same_host(name, other)
-            })
-            .map(|(other, _)| other.clone());
-    });
-
-    if let Some(revoked) = revoked {
-        let (kind, hint) = match credential {
-            Credential::JoinToken(_) => (
-                "token",
-                "run `tiercelctl agents token create` to get a new token",
-            ),
-            Credential::PodToken { .. } => {
-                ("node", "delete the node from Kubernetes and reinstall it")
-            }
-        };
-        return Err(ApiError::Forbidden {
-            message: format!(
-                "agent {revoked} was revoked, and this {kind} may predate the revocation"
-            ),
-            hint: hint.to_owned(),
-        });
-    }
-
-    // A token holder must not be able to silently replace a running agent.
-    if let Some(connected) = connected {
-        tracing::warn!(agent = name, %connected, "rejected enrollment under a connected agent's name");
-        let hint = "give this host a unique hostname or `node.name`, or stop the other agent and \
-                    wait until `tiercelctl agents list` shows it as stopped or offline";
-        return Err(ApiError::Rejected {
-            message: format!("agent {connected} is already connected"),
-            hint: hint.to_owned(),
-        });
-    }
-    Ok(invalidated_at)
+    let (kind, hint) = match credential {
+        Credential::JoinToken(_) => (
+            "token",
+            "run `tiercelctl agents token create` to get a new token",
+        ),
+        Credential::PodToken { .. } => ("node", "delete the node from Kubernetes and reinstall it"),
+    };
+    Err(ApiError::Forbidden {
+        message: format!("agent {revoked} was revoked, and this {kind} may predate the revocation"),
+        hint: hint.to_owned(),
+    })
 }
 
-/// Verifies a join token or pod token. Also catches up with the leader, so that later checks see
-/// all revocations.
-async fn verify_token(
+/// Keeps a token holder from replacing or imitating a running agent.
+fn check_not_connected(state: &tiercel_state::State, name: &str) -> Result<(), ApiError> {
+    let connected = state
+        .agents()
+        .iter()
+        .find(|(other, agent)| agent.state == AgentState::Connected && is_same_host(name, other));
+    let Some((connected, _)) = connected else {
+        return Ok(());
+    };
+
+    Err(ApiError::Rejected {
+        message: format!("agent {connected} is already connected"),
+        hint: "give this host a unique hostname or `node.name`, or shut down the other host"
+            .to_owned(),
+    })
+}
+
+/// Looks up a join token or verifies a pod token. Also catches up with the leader, so that later
+/// checks see all revocations.
+async fn verify_token<'a>(
     api: &Api,
     ca: &AgentCa,
     token: &str,
-    agent: &str,
-) -> Result<Enrollment, ApiError> {
+    name: &'a str,
+) -> Result<Enrollment<'a>, ApiError> {
     // Anyone can send a bogus token, so limit how many requests can wait on the leader or
     // Kubernetes concurrently.
     let _permit = api.auth.lookups.acquire().await.ok();
     if let Some(kubernetes) = ca.kubernetes().filter(|_| is_service_account_token(token)) {
-        let (node, _) = split_cluster(agent);
+        let (node, _) = split_cluster(name);
         let credential = verify_pod_token(kubernetes, token, node).await?;
-        check_cluster(agent, kubernetes.cluster())?;
         api.operations.catch_up().await?;
         return Ok(Enrollment {
+            name,
             credential,
+            cluster: kubernetes.cluster().into(),
             author: Author::new(AuthorKind::Token, KUBERNETES_AUTHOR),
         });
     }
@@ -316,24 +493,17 @@ async fn verify_token(
 
     // The token may have just been created on another member.
     api.operations.catch_up().await?;
-    let now = api.view.now();
     let mut found = None;
     api.view.read(&mut |state| {
-        found = state
-            .agent_tokens()
-            .find(|(_, token)| token.hash == hash && token.is_valid(now))
-            .map(|(id, token)| (id.clone(), token.cluster.clone()));
+        let token = state.agent_tokens().find(&hash);
+        found = token.map(|(id, issued)| Enrollment {
+            name,
+            credential: Credential::JoinToken(hash),
+            cluster: issued.token.cluster.clone(),
+            author: Author::new(AuthorKind::Token, id.clone()),
+        });
     });
-    let (id, cluster) = found.ok_or_else(|| ApiError::Forbidden {
-        message: "unknown, used, revoked or expired agent token".to_owned(),
-        hint: "run `tiercelctl agents token create` to get a new token".to_owned(),
-    })?;
-    check_cluster(agent, &cluster)?;
-
-    Ok(Enrollment {
-        credential: Credential::JoinToken(hash),
-        author: Author::new(AuthorKind::Token, id),
-    })
+    found.ok_or_else(invalid_token)
 }
 
 fn check_cluster(agent: &str, token_cluster: &str) -> Result<(), ApiError> {
@@ -388,6 +558,19 @@ async fn verify_pod_token(
     Ok(Credential::PodToken {
         node_created_at: created_at.ok_or_else(rejected)?,
     })
+}
+
+fn invalid_token() -> ApiError {
+    ApiError::Forbidden {
+        message: "unknown, used, revoked or expired agent token".to_owned(),
+        hint: "run `tiercelctl agents token create` to get a new token".to_owned(),
+    }
+}
+
+fn concurrent_enrollment() -> ApiError {
+    ApiError::Unavailable {
+        message: "another host has just enrolled under this name; try again".to_owned(),
+    }
 }
 
 fn no_ca() -> ApiError {

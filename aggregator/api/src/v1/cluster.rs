@@ -404,9 +404,9 @@ fn agent_release_warning(state: &tiercel_state::State) -> Option<String> {
 /// Returns a warning for each usable agent join token whose creator is no longer an admin.
 fn orphaned_token_warnings(state: &tiercel_state::State, now: UnixMillis) -> Vec<String> {
     let mut warnings = Vec::new();
-    for (id, token) in state.agent_tokens() {
-        if let Some(creator) = &token.creator
-            && token.is_valid(now)
+    for (id, issued) in state.agent_tokens().iter() {
+        if let Some(creator) = &issued.token.creator
+            && issued.is_valid(now)
             && !state.is_still_admin(creator)
         {
             warnings.push(format!(

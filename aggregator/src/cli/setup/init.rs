@@ -169,6 +169,7 @@ fn create_invitations(api: &ApiClient<'_>) -> anyhow::Result<Invitations> {
         cluster: None,
         uses: Some(AGENT_TOKEN_USES),
         expires_in: None,
+        ephemeral: false,
     };
     let rest::TokenAdded { token, .. } = api.post("agent-tokens", &token)?;
 

@@ -25,6 +25,7 @@ mod user_actions;
 pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
 pub use delivery_log::{Attempt, Deliveries, LoggedNotification};
 pub use explain::Explanation;
+pub use join_tokens::AgentReplacement;
 pub use restore::NewCluster;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +37,7 @@ use tiercel_proto::envelope::{AlertId, Generation, Lane, Sequence, SpoolId};
 use uuid::Uuid;
 
 use self::delivery_log::DeliveryLog;
-use crate::accounts::{Accounts, SecretHash, User};
+use crate::accounts::{Accounts, User};
 use crate::alert::{Sender, StoredAlert};
 use crate::audit::{AuditEntry, AuditLog, Author, AuthorKind, Change};
 use crate::cluster::config::ConfigVersions;
@@ -50,7 +51,7 @@ use crate::delivery::conversations::{Conversations, Sweep};
 use crate::delivery::dead_letters::DeadLetters;
 use crate::delivery::outbox::Outbox;
 use crate::effect::Effect;
-use crate::fleet::agent_tokens::{AgentToken, AgentTokens};
+use crate::fleet::agent_tokens::AgentTokens;
 use crate::fleet::agents::{AgentChange, AgentUpdates, Agents, Coverage};
 use crate::fleet::producers::{BatchError, BatchStart, Producers};
 use crate::fleet::revocations::Revocations;
@@ -373,15 +374,8 @@ impl State {
         self.accounts.get(name)
     }
 
-    /// Agent join tokens by ID. May include expired tokens.
-    pub fn agent_tokens(&self) -> impl Iterator<Item = (&Text, &AgentToken)> {
-        self.agent_tokens.iter()
-    }
-
-    /// Returns whether the hash belongs to an active agent token, or to a preloaded token that has
-    /// since been revoked or replaced.
-    pub fn is_known_agent_token(&self, hash: &SecretHash) -> bool {
-        self.agent_tokens.contains(hash)
+    pub fn agent_tokens(&self) -> &AgentTokens {
+        &self.agent_tokens
     }
 
     pub fn revocations(&self) -> &Revocations {

@@ -69,7 +69,7 @@ impl State {
 
         self.accounts.end_sessions();
         // Agent tokens may have been used or revoked since the backup.
-        self.agent_tokens.clear();
+        self.agent_tokens.revoke_all();
 
         let before = ancestor.map_or_else(String::new, |id| id.to_string());
         let after = format!("{cluster}, member {member_id} only");
@@ -103,6 +103,7 @@ impl State {
         self.incidents.set_clock_back(now);
         self.conversations.set_clock_back(now);
         self.agents.set_clock_back(now);
+        self.revocations.set_clock_back(now);
         self.producers.set_clock_back(now);
         self.archives.set_clock_back(now);
         self.rate_limits = RateLimits::default();

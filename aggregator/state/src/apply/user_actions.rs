@@ -100,15 +100,17 @@ impl State {
             },
             UserAction::ChangeAgentToken(change) => self.agent_tokens.apply(change, now)?,
             UserAction::EnrollAgent { agent, token_hash } => {
-                if let Some(hash) = token_hash {
-                    self.agent_tokens.redeem(hash, now)?;
-                }
-                let is_kubernetes_node = token_hash.is_none();
-                self.agents.enroll(agent.clone(), is_kubernetes_node, now);
-                if self.revocations.get(Role::Agent, &agent).is_some() {
-                    self.agents.reinstate(&agent, now);
-                }
-                Change::new(Change::JOIN_AGENT, agent, "", "")
+                self.enroll_new_agent(agent, token_hash)?
+            }
+            UserAction::ReplaceAgent(replacement) => self.replace_agent(*replacement, effects)?,
+            UserAction::RejectEnrollment {
+                agent,
+                token_hash,
+                reason,
+            } => {
+                self.agent_tokens
+                    .record_rejection(token_hash, agent, reason, now);
+                return Ok(());
             }
             UserAction::Revoke(revocation) => self.revoke_certificates(revocation, &author)?,
             UserAction::ConfirmTime { time } => {
@@ -246,8 +248,8 @@ impl State {
         let token_hashes = self
             .agent_tokens
             .iter()
-            .map(|(_, token)| token.hash)
-            .filter(|_| new.role == Role::Agent)
+            .filter(|(_, issued)| new.role == Role::Agent && issued.allows_retries(self.now))
+            .map(|(_, issued)| issued.token.hash)
             .collect();
 
         let revocation = Revocation {

@@ -146,6 +146,7 @@ fn commands() -> Vec<Command> {
         cluster: "prod".into(),
         expires_at: Some(UnixMillis(u64::MAX)),
         remaining_uses: Some(2),
+        is_ephemeral: true,
         creator: Some(Creator { author: ada(), at }),
     };
     let token = UserAction::ChangeAgentToken(AgentTokenChange::Create {
@@ -460,6 +461,7 @@ fn type_layouts() -> String {
         LoginMethod,
         AccountChange,
         AgentTokenChange,
+        crate::EnrollmentRejection,
         SenderKind,
         BucketKind,
         Lane,

@@ -360,13 +360,21 @@ impl Agents {
     }
 
     /// Lists a newly enrolled agent as pending. An agent that should already be running keeps its
-    /// state, so that enrolling again can't postpone or clear a warning.
-    pub(crate) fn enroll(&mut self, name: Text, is_kubernetes_node: bool, now: UnixMillis) {
-        match self.by_name.get(&name) {
-            Some(agent) if agent.is_expected => {}
-            None if self.is_full() => self.limit_exceeded_count += 1,
+    /// state and can't become ephemeral, so that enrolling again can't postpone or clear a warning.
+    pub(crate) fn enroll(
+        &mut self,
+        name: Text,
+        is_kubernetes_node: bool,
+        is_ephemeral: bool,
+        now: UnixMillis,
+    ) {
+        let is_full = self.is_full();
+        match self.by_name.get_mut(&name) {
+            Some(agent) if agent.is_expected => agent.is_ephemeral &= is_ephemeral,
+            None if is_full => self.limit_exceeded_count += 1,
             Some(_) | None => {
                 let agent = Agent {
+                    is_ephemeral,
                     is_kubernetes_node,
                     ..Agent::new(AgentState::Pending, now, AgentReport::default())
                 };

@@ -1,5 +1,9 @@
 //! Revoked certificates. A revocation covers every certificate issued for a name up to a point in
 //! time, because an attacker may have renewed a stolen certificate any number of times.
+//!
+//! A host that enrolls under an existing name *replaces* the previous one, which revokes its
+//! certificates in the same way. Replacements are routine, so they are stored apart from the users'
+//! revocations and can't use up their quotas.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
@@ -20,6 +24,9 @@ use crate::time::UnixMillis;
 /// authors share one. An attacker with stolen credentials can create users but not client
 /// certificates, and so can't block a revocation by exhausting every quota.
 const REVOCATIONS_MAX: usize = 5_000;
+
+/// Maximum number of replaced agents. The oldest are evicted, since agent certificates expire.
+const REPLACEMENTS_MAX: usize = 100_000;
 
 /// A request to revoke every certificate with this role and name whose validity period has already
 /// started.
@@ -58,6 +65,8 @@ impl Revocation {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Revocations {
     by_identity: BTreeMap<(Role, Text), Revocation>,
+    /// The latest [`AgentReplacement::replaced_at`](crate::AgentReplacement) of each name.
+    replaced_agents: BTreeMap<Text, UnixMillis>,
     version: u64,
 }
 
@@ -77,7 +86,34 @@ impl Revocations {
             .is_some_and(|revocation| UnixMillis::from(not_before) <= revocation.at)
     }
 
-    /// Returns a number that increases with each revocation.
+    /// Returns the time up to which an agent's certificates belong to hosts that were replaced.
+    pub fn replaced_at(&self, agent: &str) -> Option<UnixMillis> {
+        self.replaced_agents.get(agent).copied()
+    }
+
+    /// Returns the earliest time for the next replacement of an agent. The current certificate
+    /// starts at the first whole second after the last replacement, and must be covered.
+    pub fn next_replacement_at(&self, agent: &str) -> Option<UnixMillis> {
+        self.replaced_at(agent).map(|at| at.plus_ms(1_000))
+    }
+
+    pub(crate) fn replace_agent(&mut self, agent: Text, at: UnixMillis) {
+        self.replaced_agents.insert(agent, at);
+        self.version += 1;
+
+        if self.replaced_agents.len() > REPLACEMENTS_MAX {
+            let oldest = self.replaced_agents.values().min().copied();
+            self.replaced_agents.retain(|_, at| Some(*at) != oldest);
+        }
+    }
+
+    pub(crate) fn set_clock_back(&mut self, now: UnixMillis) {
+        for at in self.replaced_agents.values_mut() {
+            *at = now.min(*at);
+        }
+    }
+
+    /// Returns a number that increases with each revocation or replacement.
     pub fn version(&self) -> u64 {
         self.version
     }
