@@ -41,6 +41,7 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SESSION_COOKIE_PREFIX: &str = "__Host-tiercel-session=";
 
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
+const API_PORT_DEFAULT: &str = "2802";
 
 /// Where `tiercel-aggregator init` and `join --server` store the admin credentials that the root
 /// user can use on a member.
@@ -270,11 +271,7 @@ impl Client {
     /// Prints a reminder to replace the host if it is a loopback address or may be a proxy.
     pub(crate) async fn join_address(&self) -> anyhow::Result<String> {
         let url = self.public_url().await?;
-        let host = url.host_str().unwrap_or_default();
-        // URLs allow shell metacharacters in a host, and the command will be run as root.
-        if url.domain().is_some() && DnsName::try_from(host).is_err() {
-            bail!("{host:?} is not a valid hostname; see `tiercelctl cluster status`");
-        }
+        let host = shell_safe_host(&url)?;
 
         if matches!(host, "localhost" | "[::1]") || host.starts_with("127.") {
             crate::output::message(&format!("replace {host} with this aggregator's hostname"));
@@ -286,6 +283,14 @@ impl Client {
         }
         let port = url.port_or_known_default().unwrap_or_default();
         Ok(format!("{host}:{port}"))
+    }
+
+    /// Returns [`Self::join_address`], which may be a load balancer, and every member's API address.
+    pub(crate) async fn join_addresses(&self) -> anyhow::Result<Vec<String>> {
+        let first = self.join_address().await?;
+        let status: Status = self.get("/api/v1/status", &[]).await?;
+        let ingest = status.members.iter().map(|member| member.ingest.as_str());
+        with_member_addresses(first, ingest)
     }
 
     /// Sends a DELETE request and returns the JSON response.
@@ -547,4 +552,41 @@ fn root_cause(error: &reqwest::Error) -> String {
         cause = inner;
     }
     cause.to_string()
+}
+
+/// Returns `first`, followed by the API address for each ingest address. Members don't advertise
+/// their API port, so they are assumed to share that of `first` if it is one of them, and otherwise
+/// to use the default.
+fn with_member_addresses<'a>(
+    first: String,
+    ingest_addresses: impl Iterator<Item = &'a str>,
+) -> anyhow::Result<Vec<String>> {
+    let mut hosts = Vec::new();
+    for address in ingest_addresses {
+        let url = Url::parse(&format!("https://{address}"))
+            .with_context(|| format!("invalid member address {address:?}"))?;
+        hosts.push(shell_safe_host(&url)?.to_owned());
+    }
+
+    let port = match first.rsplit_once(':') {
+        Some((host, port)) if hosts.iter().any(|member| member == host) => port,
+        Some(_) | None => API_PORT_DEFAULT,
+    };
+    let mut addresses = vec![first.clone()];
+    for address in hosts.iter().map(|host| format!("{host}:{port}")) {
+        if !addresses.contains(&address) {
+            addresses.push(address);
+        }
+    }
+    Ok(addresses)
+}
+
+/// Returns the URL's host for use in a command that will be run as root. URLs allow shell
+/// metacharacters in a host.
+fn shell_safe_host(url: &Url) -> anyhow::Result<&str> {
+    let host = url.host_str().unwrap_or_default();
+    if url.domain().is_some() && DnsName::try_from(host).is_err() {
+        bail!("{host:?} is not a valid hostname; see `tiercelctl cluster status`");
+    }
+    Ok(host)
 }

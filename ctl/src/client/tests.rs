@@ -115,6 +115,25 @@ fn assert_error_contains(error: &RequestError, expected: &str) {
     assert!(error.to_string().contains(expected), "{error}");
 }
 
+#[test]
+fn join_command_names_every_member() {
+    let addresses = |first: &str, second_member| {
+        let members = ["one:5050", second_member].into_iter();
+        let addresses = super::with_member_addresses(first.to_owned(), members);
+        addresses.ok().map(|addresses| addresses.join(","))
+    };
+
+    assert_eq!(
+        addresses("two:9000", "two:5050").unwrap(),
+        "two:9000,one:9000"
+    );
+    assert_eq!(
+        addresses("proxy:443", "[fd00::2]:5050").unwrap(),
+        "proxy:443,one:2802,[fd00::2]:2802"
+    );
+    assert_eq!(addresses("one:2802", "a;id:5050"), None);
+}
+
 #[tokio::test]
 async fn join_command_only_contains_a_valid_host() {
     let ca = TestCa::new();

@@ -167,8 +167,8 @@ async fn print_join_command(
         added.expires_at
     ));
 
-    let server = client.join_address().await?;
-    Ok(output.line(&tiercel_rest::agent_join_command(&server, &added.token))?)
+    let servers = client.join_addresses().await?.join(",");
+    Ok(output.line(&tiercel_rest::agent_join_command(&servers, &added.token))?)
 }
 
 fn token_table(tokens: &[AgentToken]) -> Table {
