@@ -85,7 +85,7 @@ uplink:
     ca_file: /etc/tiercel/certs/ca.pem
     cert_file: /etc/tiercel/certs/agent-web-1.pem
     key_file: /etc/tiercel/certs/agent-web-1.key
-  # join: {server: "aggregator-1.example.org:2802", token_file: /etc/tiercel/token}    # enroll if the TLS files are missing
+  # join: {server: "aggregator-1.example.org:2802", token_file: /etc/tiercel/token}    # enroll with a token that you manage
   spool:
     directory: /var/lib/tiercel/spool
     max_size: 512MiB                # a quarter for critical alerts, half for errors and warnings, a quarter for the

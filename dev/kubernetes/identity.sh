@@ -52,8 +52,8 @@ uplink:
   tls: {ca_file: /tmp/ca.crt, cert_file: $files/agent.pem, key_file: $files/agent.pem}
   spool: {directory: $files/spool}
 END
-  in_stand_in "tiercel-agent join --config $files/agent.yaml --server $server --token-file $files/token" |
-    grep -x "joined as $1"
+  in_stand_in "tiercel-agent run --config $files/agent.yaml & sleep 5; kill \$!; wait
+    test -e $files/agent.pem"
 }
 
 is_connected() { ctl agents list --state connected | grep -w "$1"; }

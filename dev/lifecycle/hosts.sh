@@ -108,8 +108,43 @@ add_member() { # add_member NUMBER EXISTING_MEMBER [VARIABLE=VALUE...]
 # Creates a host, enrolls it with the command that `init` printed, and starts its agent.
 add_agent() { # add_agent NUMBER
   create_host "$1"
-  on "$1" sh -c "$(grep 'tiercel-agent join' init.txt)"
-  start_agent "$1"
+  join_agent "$1" "$(grep 'tiercel-agent join' init.txt)"
+}
+
+# Runs a join command, and does what systemd would if the command asks for a restart. The command's
+# output is saved in join-NUMBER.out.
+join_agent() { # join_agent NUMBER COMMAND [VARIABLE=VALUE...]
+  local output=join-$1.out pid status=0
+  : >"$output"
+  on "$1" sh -c "$2" >>"$output" 2>&1 &
+  pid=$!
+  expect grep -E 'restart the agent now|joined as|error:' "$output"
+  if grep -q 'restart the agent now' "$output"; then
+    [ ! -e "/proc/${agent_pids[$1]:-none}" ] || stop_agent "$1"
+    start_agent "$1" "${@:3}"
+  fi
+  wait $pid || status=$?
+  cat "$output"
+  return $status
+}
+
+clone_host() { # clone_host NUMBER NEW_NUMBER
+  create_host "$2"
+  on "$1" tar -C / -c etc/tiercel var/lib/tiercel | on "$2" tar -C / -x
+}
+
+# Makes a host vanish, without a word from its agent or its kernel.
+cut_power() { # cut_power NUMBER
+  ip link delete "host$1"
+  stop_agent "$1" KILL
+}
+
+# Stops an agent after writing the same file as the systemd unit's ExecStop command.
+shut_down_host() { # shut_down_host NUMBER TARGET
+  mkdir -p /run/tiercel-agent
+  echo "1 $2.target start waiting" >/run/tiercel-agent/jobs
+  stop_agent "$1"
+  rm /run/tiercel-agent/jobs
 }
 
 # Starts an agent that captures nothing, so its only alerts come from `raise_alert`. It logs to
@@ -129,6 +164,10 @@ start_agent() { # start_agent NUMBER [VARIABLE=VALUE...]
 
 has_agent() { # has_agent NUMBER STATE [MEMBER_TO_ASK]
   on "${3:-1}" tiercelctl agents list --state "$2" | grep -w "host-$1"
+}
+
+has_alert() { # has_alert TEXT HOSTNAME [MEMBER_TO_ASK]
+  on "${3:-1}" tiercelctl alerts list --hostname "$2" --output json | grep -F "$1"
 }
 
 post_json() { # post_json NUMBER URL BODY

@@ -35,7 +35,7 @@ on 1 curl --silent --show-error --fail-with-body --cacert /etc/tiercel/certs/ca.
   --header 'Content-Type: application/json' --data "{\"link\": \"$link\", \"password\": \"$RANDOM correct horse\"}" \
   https://10.0.0.1:2802/api/v1/session/link
 key=$(on 1 tiercelctl rules keygen "$tmp_dir/rules.key")
-on 2 sh -c "$(grep 'tiercel-agent join' init.txt) --rules-key $key"
+join_agent 2 "$(grep 'tiercel-agent join' init.txt) --rules-key $key"
 on 2 grep -F "$key" /etc/tiercel/agent.yaml
 on 2 tiercel-agent check
 other_key=$(on 1 tiercelctl rules keygen "$tmp_dir/other.key")

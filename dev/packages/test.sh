@@ -31,10 +31,6 @@ limit_capture
 echo 'Environment=TIERCEL_AGENT__OUTPUTS__GRPC__ENABLED=true' >>"$root/$drop_in"
 inside systemctl daemon-reload
 token=$(inside tiercelctl agents token create | awk '$1 == "echo" {print $2}')
-! inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" ||
-  fail 'join accepted a certificate that is not valid for the server address'
-expect_failure 'Forbidden: unknown, used, revoked or expired agent token; ' inside tiercel-agent join --server aggregator-1.example.org:2802 \
-  --token "unknown:${token#*:}"
 
 # The service reads only /etc/tiercel/agent.yaml, so systemd doesn't start it after a join that uses
 # a different config file.
@@ -46,15 +42,16 @@ uplink:
 END
 expect_failure 'the service is not running' inside tiercel-agent join --config /root/elsewhere.yaml \
   --server aggregator-1.example.org:2802 --token "$token"
-inside tiercelctl agents remove elsewhere
 
-expect_failure 'not joined yet' inside tiercel-agent join --server wrong.example.org:2802 --token "$token"
+expect_failure 'not joined yet' inside tiercel-agent join --server 127.0.0.2:2802 --token "$token" --timeout 5s
+expect_failure 'the cluster refused this host' inside tiercel-agent join --server aggregator-1.example.org:2802 \
+  --token "unknown:${token#*:}" --timeout 5s
 expect inside bash -c '</dev/tcp/127.0.0.1/8765'
 inside systemd-run --quiet --wait -p StandardOutput=null tac /etc/shadow
 run_docs install 'token create'
 expect has_alert 'tac /etc/shadow'
 inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token" |
-  grep 'the token was not used'
+  grep '^already joined'
 expect_failure 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'

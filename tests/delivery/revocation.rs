@@ -3,14 +3,13 @@
 #![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::fs;
-use std::net::SocketAddr;
 use std::process::Command;
 use std::time::Duration;
 
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    free_address, run_with_timeout, unshare_root_option, wait_for,
+    run_with_timeout, unshare_root_option, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -96,15 +95,16 @@ impl Fleet {
     /// Starts an agent named `web` that uses the certificate in `<directory>.pem` and initially
     /// connects to `member`.
     fn start_agent(&self, directory: &str, member: usize, join: Value) -> Agent {
-        self.start_agent_with_uplink(self.cluster.ingest_addresses()[member], directory, join)
+        self.start_agent_with(directory, member, |uplink| uplink["join"] = join)
     }
 
-    fn start_agent_with_uplink(
+    fn start_agent_with(
         &self,
-        aggregator: SocketAddr,
         directory: &str,
-        join: Value,
+        member: usize,
+        configure_uplink: impl FnOnce(&mut Value),
     ) -> Agent {
+        let aggregator = self.cluster.ingest_addresses()[member];
         let pem_file = self.scratch.join(&format!("{directory}.pem"));
         let tls = TlsFiles {
             ca: self.scratch.join("pki/ca.pem"),
@@ -120,7 +120,7 @@ impl Fleet {
         Agent::start_with(&self.scratch.join(directory), &setup, |config| {
             (config["node"], config["capture"]) =
                 (json!({"name": "web"}), json!({"source": "none"}));
-            config["uplink"]["join"] = join;
+            configure_uplink(&mut config["uplink"]);
         })
         .unwrap()
     }
@@ -137,7 +137,7 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
         "cp shared token; tiercelctl agents token create --uses 9 -o json > old.json",
         "",
     );
-    let node = fleet.start_agent("node", 0, join);
+    let node = fleet.start_agent("node", 0, join.clone());
     fleet.run_until("tiercelctl agents list", "connected");
 
     // Two thieves copy the node's certificate and connect to the other two members.
@@ -189,13 +189,17 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
     let read_token = |file| format!("$(sed -n 's/.*\"token\": *\"\\([^\"]*\\).*/\\1/p' {file})");
     fleet.run_until(
         &format!(
-            "! {rejoin} --config first/agent.yaml --token {}\"",
+            "! {rejoin} --config first/agent.yaml --timeout 0s --token {}\"",
             read_token("old.json")
         ),
-        "this token may predate the revocation",
+        "not joined yet",
     );
+    wait_for_readyz(&thieves[0], "this token may predate the revocation");
 
-    // A new token lets the real node rejoin.
+    // A new token lets the real node rejoin. The restart resets its reconnect delay.
+    drop(node);
+    let node = fleet.start_agent("node", 0, join);
+    wait_for_readyz(&node, "not connected");
     fleet.run_until("tiercelctl agents token create -o json > new.json", "");
     fleet.write_snapshot();
     fleet.run_until(
@@ -223,7 +227,10 @@ fn revoked_agent_is_rejected_until_it_rejoins_with_new_token() {
 fn agent_that_joined_but_never_connected_is_revoked_without_force() {
     let fleet = Fleet::start("revoke-unconnected");
     let join = json!({"server": fleet.cluster.api_addresses()[0], "token_file": fleet.scratch.join("shared")});
-    let _node = fleet.start_agent_with_uplink(free_address().unwrap(), "node", join);
+    let _node = fleet.start_agent_with("node", 0, |uplink| {
+        uplink["join"] = join;
+        uplink["server_name"] = json!("wrong.example.org");
+    });
 
     fleet.run_until("tiercelctl cluster audit", "join agent");
     fleet.run_until("tiercelctl revoke agent web", "revoked");

@@ -26,8 +26,7 @@ on 1 tiercel-aggregator init --address $name >init.txt
 start 1
 expect on 1 tiercelctl cluster wait
 for number in 2 3; do add_member $number 1; done
-on 9 sh -c "$(grep 'tiercel-agent join' init.txt)"
-start_agent 9
+join_agent 9 "$(grep 'tiercel-agent join' init.txt)"
 
 for number in 1 2 3; do install_secret $number; done
 on 1 tiercelctl receiver add pager webhook url_file=$secret_file

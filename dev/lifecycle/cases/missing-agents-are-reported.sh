@@ -3,14 +3,6 @@
 # Restarts and reboots stay quiet. This takes four minutes, which is the shortest possible deadline.
 source "$(dirname "$0")/../hosts.sh"
 
-# Writes the same file as the systemd unit's ExecStop command.
-shut_down_host() { # shut_down_host NUMBER TARGET
-  mkdir -p /run/tiercel-agent
-  echo "1 $2.target start waiting" >/run/tiercel-agent/jobs
-  stop_agent "$1"
-  rm /run/tiercel-agent/jobs
-}
-
 create_cluster 1
 add_webhook 1 http://10.0.0.254/chat chat
 { on 1 tiercelctl config show && echo 'agents: {offline_after: 45s}'; } >config.yaml
@@ -19,9 +11,9 @@ on 1 tiercelctl config apply "$tmp_dir/config.yaml"
 step 'join fails if the ingest port is blocked, but the host is listed'
 create_host 2
 on 2 ip rule add to 10.0.0.1 dport 5050 blackhole
-expect_failure 'cannot deliver alerts.*10.0.0.1:5050' on 2 sh -c "$(on 1 tiercelctl agents token create)"
+refute join_agent 2 "$(on 1 tiercelctl agents token create) --timeout 10s"
+grep 'not joined yet.*10.0.0.1:5050' join-2.out
 has_agent 2 pending
-start_agent 2
 raise_alert 2 spooled-alert
 
 step 'one host reboots, one powers off, one restarts its agent and one loses it'

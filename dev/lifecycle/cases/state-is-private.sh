@@ -30,9 +30,9 @@ test_umask() { # test_umask MASK FIRST_MEMBER SECOND_MEMBER AGENT
     sed "s|^receivers:$|&\n  - {name: archive, file: {path: $logs/alerts}}|" |
     on "$first" tiercelctl config apply -
 
-  on "$agent" sh -c "$(grep 'tiercel-agent join' init.txt)"
   on "$agent" install -d -g $shipper_group -m 2755 /var/log/tiercel
-  start_agent "$agent" 'TIERCEL_AGENT__OUTPUTS__FILE={enabled: true, path: /var/log/tiercel/alerts}'
+  join_agent "$agent" "$(grep 'tiercel-agent join' init.txt)" \
+    'TIERCEL_AGENT__OUTPUTS__FILE={enabled: true, path: /var/log/tiercel/alerts}'
   raise_alert "$agent" confidential
   expect has_received "chat-$1" confidential
   expect as_shipper "$first" grep confidential $logs/alerts

@@ -91,7 +91,7 @@ refute doctor_reports 'agent join token'
 on 1 tiercelctl user update eve --disable
 doctor_reports 'its creator, eve, was disabled'
 create_host 3
-echo "$agent_token" | on 3 tiercel-agent join --server 10.0.0.1:2802
+join_agent 3 "echo $agent_token | tiercel-agent join --server 10.0.0.1:2802"
 refute doctor_reports 'agent join token'
 on 1 tiercelctl user update eve --enable
 expect_failure 'unknown, used or expired' fetch_keys "${token%%:*}"

@@ -62,8 +62,8 @@ exec 3<>commands
 sh <&3 >/dev/null &
 shell_pid=$!
 create_host 2
-on 2 sh -c "$(grep 'tiercel-agent join' init.txt)"
-start_agent 2 TIERCEL_AGENT__CAPTURE__SOURCE=kernel "TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$shell_pid"
+join_agent 2 "$(grep 'tiercel-agent join' init.txt)" \
+  TIERCEL_AGENT__CAPTURE__SOURCE=kernel "TIERCEL_AGENT__CAPTURE__SCOPE__PROCESS_TREE=$shell_pid"
 
 # The shell above counts as a server, so its commands share a lineage only if one script runs them.
 printf '/bin/echo %s-command\n' loud first-quiet second-quiet >intrusion.sh

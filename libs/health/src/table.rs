@@ -289,6 +289,9 @@ checks! {
     Certificate in Certificate,
     /// Degraded until the agent has enrolled.
     Enrollment in Certificate,
+    /// Degraded if the agent's certificate is for another name, for example because its host was
+    /// [cloned or renamed](../tasks/images.md#fix-a-clone-or-a-renamed-host).
+    NodeName in Certificate,
     /// Fails if the agent's certificate was revoked.
     Revocation in Certificate,
     /// Degraded for 15 minutes after a request, alert or file hit a bug in Tiercel. Only that item

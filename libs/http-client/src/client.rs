@@ -177,17 +177,18 @@ impl HttpClient {
     /// credentials never reach an unconfigured server. [`Response::url`] is the final URL. The
     /// `Authorization` header is dropped if the scheme or port changes.
     pub async fn send(&self, request: RequestBuilder) -> Result<Response, RequestError> {
-        let response = self
-            .options
-            .authorize(request)?
-            .send()
-            .await
-            .map_err(|error| self.transport_error(&error))?;
+        let response = self.send_unchecked(request).await?;
         if response.status().is_success() {
             Ok(response)
         } else {
             Err(self.status_error(response).await)
         }
+    }
+
+    /// Like [`Self::send`], but returns the response whatever its status is.
+    pub async fn send_unchecked(&self, request: RequestBuilder) -> Result<Response, RequestError> {
+        let response = self.options.authorize(request)?.send().await;
+        response.map_err(|error| self.transport_error(&error))
     }
 
     /// Builds the error for a request that got no response.

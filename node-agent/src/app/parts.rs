@@ -131,7 +131,11 @@ impl Parts {
 
         let outputs =
             Outputs::start(&config.outputs).context("failed to open the local outputs")?;
-        let uplink = config.uplink.as_ref().map(open_uplink).transpose()?;
+        let uplink = config
+            .uplink
+            .as_ref()
+            .map(|uplink| open_uplink(uplink, &config.node_name))
+            .transpose()?;
         if let (Some(bundles), Some(uplink)) = (&rule_sources.bundles, &uplink) {
             // The first heartbeat must already include the bundle status.
             uplink.bundles().report(bundles.status());
@@ -305,7 +309,7 @@ fn start_journal(
 }
 
 /// Opens the spool and the fallback output, and starts connecting to the aggregators.
-fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
+fn open_uplink(config: &UplinkConfig, node_name: &str) -> anyhow::Result<UplinkHandle> {
     let fallback = config.fallback.as_ref().map(open_fallback).transpose()?;
     let boot_id = fs::read_to_string("/proc/sys/kernel/random/boot_id")
         .context("failed to read the boot ID")?;
@@ -316,7 +320,7 @@ fn open_uplink(config: &UplinkConfig) -> anyhow::Result<UplinkHandle> {
         server_name: config.server_name.clone(),
         tls: config.tls.clone(),
         join: config.join.clone(),
-        kubernetes_cluster: config.kubernetes_cluster.clone(),
+        node_name: node_name.to_owned(),
         spool: SpoolOptions {
             directory: config.spool.directory.clone(),
             bytes_max: config.spool.max_size,

@@ -264,6 +264,7 @@ fn check_uplink(uplink: &UplinkHandle) {
         Check::Enrollment,
         certificate.is_none().then(|| not_joined.to_owned()),
     );
+    report_problem(Check::NodeName, uplink.name_mismatch());
     let (state, reason) = certificate.unwrap_or_default();
     components().set(Check::Certificate, state, &reason);
 }

@@ -4,6 +4,7 @@ use std::io::Write as _;
 
 use tiercel_agent::config::{CaptureSource, Config, ResponseSection};
 use tiercel_agent_capture::Scope;
+use tiercel_agent_uplink::{SavedToken, name_mismatch};
 use tiercel_config::pluralize;
 use tiercel_tls::{Credentials, HttpsFiles, Role, check_validity};
 
@@ -71,11 +72,16 @@ pub(super) fn check(arguments: &ConfigArguments) -> anyhow::Result<bool> {
 }
 
 fn check_certificates(config: &Config) -> anyhow::Result<()> {
-    // An agent that enrolls automatically may not have a certificate yet.
+    // An agent with a join token may not have a certificate yet.
     if let Some(uplink) = &config.uplink
         && uplink.join.is_none()
+        && !SavedToken::path(&uplink.tls).exists()
     {
-        Credentials::load(uplink.tls.clone(), Role::Agent)?.verify(None)?;
+        let credentials = Credentials::load(uplink.tls.clone(), Role::Agent)?;
+        credentials.verify(None)?;
+        if let Some(mismatch) = name_mismatch(&credentials, &config.node_name) {
+            anyhow::bail!(mismatch);
+        }
     }
     if let Some(webhook) = &config.kubernetes_audit.webhook
         && let Some(tls) = &webhook.tls

@@ -63,7 +63,7 @@ enum Command {
     Check(ConfigArguments),
     /// Check whether the agent can run on this machine
     Doctor(ConfigArguments),
-    /// Get a certificate from an aggregator, write the configuration, and start the service
+    /// Add this machine to a cluster: save a join token, start the agent and wait until it connects
     Join(join::Arguments),
     /// Validate, list, test and profile rules
     #[command(subcommand)]

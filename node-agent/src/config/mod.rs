@@ -33,6 +33,7 @@ pub use drop_policy::{DropAction, DropPolicy};
 pub use response::ResponseSection;
 pub use source::{AgentFile, ConfigSource};
 pub use tiercel_tls::TlsFiles;
+pub use validate::is_host_and_port;
 
 /// The default configuration file.
 pub const DEFAULT_PATH: &str = "/etc/tiercel/agent.yaml";
@@ -292,8 +293,6 @@ pub struct UplinkConfig {
     /// The agent's certificate and the cluster CA.
     pub tls: TlsFiles,
     pub join: Option<JoinConfig>,
-    /// The Kubernetes cluster that the certificate should name, or empty.
-    pub kubernetes_cluster: String,
     /// The on-disk queue of unacked alerts.
     pub spool: SpoolConfig,
     /// Output for critical alerts that are not acked in time.
@@ -455,9 +454,14 @@ impl Config {
                 text.with_context(|| format!("failed to read configuration {}", file.display()))?
             }
         };
+        Self::from_text(file, &text)
+    }
+
+    /// Like [`Self::load`], as if `file` contained `text`.
+    pub fn from_text(file: &Path, text: &str) -> anyhow::Result<Self> {
         Ok(Self::parse(
             &file.display().to_string(),
-            &text,
+            text,
             environment(),
             &system_hostname(),
         )?)

@@ -376,14 +376,15 @@ pub(super) struct RawUplink {
     pub(super) spool: RawSpool,
 }
 
-/// Automatically requests a certificate from the cluster whenever the agent doesn't have a valid
-/// one. Alerts are spooled in the meantime.
+/// Enrolls with a token that you manage, whenever the agent has no valid certificate for its name.
+/// `tiercel-agent join` doesn't need this section.
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct RawJoin {
     /// API address of any aggregator, as `host:port`.
     pub(super) server: Located<String>,
-    /// File containing an agent join token. The file can be created after the agent starts.
+    /// File containing an agent join token. It can be created after the agent starts, and is
+    /// never deleted.
     pub(super) token_file: PathBuf,
 }
 

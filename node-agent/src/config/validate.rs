@@ -9,7 +9,7 @@ use tiercel_agent_capture::{CGROUP_RATE_LIMIT_DEFAULT, Scope};
 use tiercel_agent_enrich::containers::{ApiServer, ContainerOptions, RuntimeSockets};
 use tiercel_agent_journal::JournalConfig;
 use tiercel_agent_uplink::JoinConfig;
-use tiercel_alert::{Redactor, SecretPattern, split_cluster, with_cluster};
+use tiercel_alert::{Redactor, SecretPattern, with_cluster};
 use tiercel_config::{ByteSize, Document, Located, TimeSpan};
 use tiercel_detection::TimeFormat;
 use tiercel_http_client::Url;
@@ -86,7 +86,7 @@ pub(super) fn validate(mut raw: RawConfig, hostname: &str, document: &mut Docume
 
     let has_cluster = !raw.uplink.aggregators.is_empty();
     let fallback = take_fallback(&mut raw.outputs, has_cluster, document);
-    let uplink = uplink(raw.uplink, fallback, &node_name, document);
+    let uplink = uplink(raw.uplink, fallback, document);
     Config {
         bundles: bundles(
             &raw.rules.public_keys,
@@ -478,7 +478,6 @@ fn https_url(text: &Located<String>, document: &mut Document) -> Option<Url> {
 fn uplink(
     raw: RawUplink,
     fallback: Option<FallbackConfig>,
-    node_name: &str,
     document: &mut Document,
 ) -> Option<UplinkConfig> {
     let join_server = raw.join.as_ref().map(|join| &join.server);
@@ -525,7 +524,6 @@ fn uplink(
             .map(|address| address.value)
             .collect(),
         server_name: raw.server_name,
-        kubernetes_cluster: split_cluster(node_name).1.to_owned(),
         tls: TlsFiles {
             // The files don't have to exist yet. The agent can start without them and creates them
             // when it joins the cluster.
@@ -536,14 +534,14 @@ fn uplink(
         join: raw.join.map(|join| JoinConfig {
             server: join.server.value,
             token_file: join.token_file,
-            name: node_name.to_owned(),
         }),
         spool,
         fallback,
     })
 }
 
-fn is_host_and_port(text: &str) -> bool {
+/// Returns whether `text` has the form `host:port`.
+pub fn is_host_and_port(text: &str) -> bool {
     text.rsplit_once(':').is_some_and(|(host, port)| {
         let bracketed = host.starts_with('[') && host.ends_with(']');
         !host.is_empty()

@@ -15,10 +15,10 @@ pub struct UplinkConfig {
     pub server_name: Option<String>,
     /// The agent and CA certificates, which are reloaded before each connection.
     pub tls: TlsFiles,
-    /// Where to get a certificate. If unset, the TLS files must already exist.
+    /// A join token that the operator manages.
     pub join: Option<JoinConfig>,
-    /// The Kubernetes cluster that the certificate should name, or empty.
-    pub kubernetes_cluster: String,
+    /// The name that the certificate should have, including any Kubernetes cluster.
+    pub node_name: String,
     /// Where alerts are stored until they are acked.
     pub spool: SpoolOptions,
     /// The version shown in the agent list.
@@ -35,6 +35,4 @@ pub struct JoinConfig {
     /// An aggregator's API address, as `host:port`.
     pub server: String,
     pub token_file: PathBuf,
-    /// The agent's name.
-    pub name: String,
 }

@@ -3,24 +3,23 @@
 use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant};
 
-use anyhow::Context as _;
+use anyhow::{Context as _, anyhow};
 use tiercel_agent_host::health::components;
 use tiercel_agent_host::ticker;
 use tiercel_health::{Check, CheckResult, State};
-use tiercel_http_client::read_secret;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1::ingest_client::IngestClient;
 use tiercel_proto::{SendWindow, v1};
-use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles};
+use tiercel_tls::{ClientTls, Credentials, Role};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 
-use super::config::JoinConfig;
-use super::join::{CERTIFICATE_REJECTED, has_valid_certificate, is_expired_but_renewable, join};
+use super::enrollment::{CERTIFICATE_REJECTED, Enrollment, Outcome, SavedToken};
 use super::messages::{Attempt, ConnectionCommand, ConnectionEvent, WorkerCommand};
 use super::probe::probe;
+use super::renewal::name_mismatch;
 use super::request_handler::SharedHandler;
 
 /// The command queue's capacity. It fits a full send window for each of the three priority lanes,
@@ -46,8 +45,7 @@ const HEARTBEAT_AGE_MAX: Duration = Duration::from_secs(15);
 pub(super) struct Connection {
     /// Empty until the agent has joined.
     pub(super) credentials: Arc<OnceLock<Credentials>>,
-    pub(super) tls_files: TlsFiles,
-    pub(super) join: Option<JoinConfig>,
+    pub(super) enrollment: Enrollment,
     /// Whether the aggregator rejected the certificate on the last attempt, in which case the agent
     /// must rejoin.
     pub(super) is_certificate_rejected: bool,
@@ -92,75 +90,70 @@ impl Connection {
             .try_send(hello_request)
             .expect("the channel is empty");
 
-        match self.open(address, receiver).await {
-            Ok(responses) => {
-                self.report(attempt, ConnectionEvent::Connected).await;
-                self.relay(attempt, requests, responses).await
-            }
-            Err(reason) => reason,
+        match self.open(attempt, address, receiver).await {
+            Ok(responses) => self.relay(attempt, requests, responses).await,
+            Err(error) => Chain(&*error).to_string(),
         }
     }
 
-    /// Returns the credentials, reloading them if their files changed. If a join token is
-    /// configured and the certificate is missing, invalid or rejected, joins the cluster first.
-    async fn credentials(&self, is_certificate_rejected: bool) -> anyhow::Result<&Credentials> {
-        if let Some(config) = &self.join
-            && (is_certificate_rejected || self.needs_to_join(&config.name))
-        {
-            let token = read_secret(&config.token_file)
-                .map_err(anyhow::Error::msg)
-                .context("failed to join")?;
-            join(&config.server, &token, &config.name, &self.tls_files)
-                .await
-                .context("failed to join")?;
-            tracing::info!(server = config.server, "joined the cluster");
-        }
-
-        let Some(credentials) = self.credentials.get() else {
-            let loaded = Credentials::load(self.tls_files.clone(), Role::Agent)?;
-            return Ok(self.credentials.get_or_init(|| loaded));
-        };
-        if let Err(error) = credentials.refresh() {
-            tracing::warn!(%error, "failed to reload certificates, keeping the previous ones");
-        }
-        Ok(credentials)
-    }
-
-    /// Returns whether the agent has no usable certificate. An expired certificate doesn't require
-    /// rejoining as long as the aggregators can still renew it.
-    fn needs_to_join(&self, name: &str) -> bool {
-        !has_valid_certificate(&self.tls_files, name)
-            && !is_expired_but_renewable(&self.tls_files, name)
-    }
-
-    /// Connects to an aggregator and opens a stream fed by `requests`.
+    /// Enrolls if necessary, connects to an aggregator, and opens a stream fed by `requests`.
     async fn open(
         &mut self,
+        attempt: Attempt,
         address: &str,
         requests: mpsc::Receiver<v1::ForwardRequest>,
-    ) -> Result<Streaming<v1::ForwardResponse>, String> {
-        // A rejected certificate triggers a rejoin. Clear the flag so that if the join fails, the
-        // next attempt uses the certificate on disk, which `tiercel-agent join` may have replaced
-        // by then.
+    ) -> anyhow::Result<Streaming<v1::ForwardResponse>> {
+        // Clear the flag so that if enrolling fails, the next attempt uses the certificate on disk,
+        // which an operator may have replaced by then.
         let is_certificate_rejected = std::mem::take(&mut self.is_certificate_rejected);
-        let credentials = self.credentials(is_certificate_rejected).await;
-        let tls = ClientTls::new(credentials.map_err(|error| Chain(&*error).to_string())?);
+        let outcome = self.enrollment.run(is_certificate_rejected).await;
+        let has_unused_token = match outcome.context("failed to join")? {
+            Outcome::Enrolled { members } => {
+                self.report(attempt, ConnectionEvent::Enrolled { members })
+                    .await;
+                false
+            }
+            Outcome::SavedTokenUnused => true,
+            Outcome::Skipped => false,
+        };
 
-        let connection = tls.connect(address, self.server_name.as_deref()).await;
-        let channel = connection.map_err(|error| Chain(&error).to_string())?;
+        let credentials = self.credentials()?;
+        let name = credentials.identity().name().to_owned();
+        let tls = ClientTls::new(credentials);
+        let channel = tls.connect(address, self.server_name.as_deref()).await?;
 
         let mut client = IngestClient::new(channel);
         let result =
             tokio::time::timeout(OPEN_TIMEOUT, client.forward(ReceiverStream::new(requests))).await;
         let response = result
-            .map_err(|_| format!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?;
-        match response {
-            Ok(response) => Ok(response.into_inner()),
-            Err(status) => {
+            .map_err(|_| anyhow!("aggregator did not open the stream within {OPEN_TIMEOUT:?}"))?
+            .map_err(|status| {
                 self.is_certificate_rejected = status.code() == CERTIFICATE_REJECTED;
-                Err(WireError::from(&status).to_string())
-            }
+                anyhow!(WireError::from(&status).to_string())
+            })?;
+
+        if has_unused_token {
+            SavedToken::delete(&self.enrollment.tls);
         }
+        self.report(attempt, ConnectionEvent::Connected { name })
+            .await;
+        Ok(response.into_inner())
+    }
+
+    /// Returns the credentials, reloading them if their files changed.
+    fn credentials(&self) -> anyhow::Result<&Credentials> {
+        let Some(credentials) = self.credentials.get() else {
+            let loaded = Credentials::load(self.enrollment.tls.clone(), Role::Agent)?;
+            return Ok(self.credentials.get_or_init(|| loaded));
+        };
+        if let Err(error) = credentials.refresh() {
+            // A clone's new certificate may not be valid yet. It must not go back to the old name.
+            if name_mismatch(credentials, &self.enrollment.node_name).is_some() {
+                return Err(error.into());
+            }
+            tracing::warn!(%error, "failed to reload certificates, keeping the previous ones");
+        }
+        Ok(credentials)
     }
 
     /// Relays requests and responses between the worker and the aggregator, ignoring commands meant
@@ -241,7 +234,7 @@ impl Connection {
         async move {
             probe(credentials.get()?, &address, server_name.as_deref())
                 .await
-                .inspect_err(|error| tracing::debug!(%error, "preferred member is unavailable"))
+                .inspect_err(|error| tracing::debug!(error = %Chain(&**error), address, "preferred member is unavailable"))
                 .ok()?;
             Some(address)
         }

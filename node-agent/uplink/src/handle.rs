@@ -15,6 +15,7 @@ use tokio::sync::{mpsc, oneshot};
 
 use super::config::UplinkConfig;
 use super::connection::{self, Connection};
+use super::enrollment::Enrollment;
 use super::fallback::Fallback;
 use super::members::KnownMembers;
 use super::messages::{PendingActivity, WorkerCommand};
@@ -110,6 +111,11 @@ impl UplinkHandle {
     /// joined yet.
     pub fn certificate_health(&self) -> Option<(State, String)> {
         self.certificate.health()
+    }
+
+    /// Describes the problem if the certificate belongs to another node.
+    pub fn name_mismatch(&self) -> Option<String> {
+        self.certificate.name_mismatch()
     }
 
     /// Returns whether the uplink accepts alerts.
@@ -247,8 +253,11 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
     };
     let connection = Connection {
         credentials,
-        tls_files: config.tls,
-        join: config.join,
+        enrollment: Enrollment {
+            node_name: config.node_name,
+            tls: config.tls,
+            configured: config.join,
+        },
         is_certificate_rejected: false,
         server_name: config.server_name,
         handler: handle.handler.clone(),

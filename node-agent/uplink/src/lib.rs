@@ -8,8 +8,8 @@
 //! ```
 //!
 //! [`start`] takes an [`UplinkConfig`] and returns the [`UplinkHandle`]. The uplink calls back into
-//! the agent only through [`RequestHandler`] and [`FallbackOutput`]. It also obtains the agent's
-//! certificate ([`join()`]) and renews it.
+//! the agent only through [`RequestHandler`] and [`FallbackOutput`]. It also obtains and renews the
+//! agent's certificate.
 //!
 //! # Modules
 //!
@@ -20,13 +20,14 @@
 //! - `fallback` writes critical alerts to a local output if they aren't acked in time.
 //! - `members` persists the cluster's member addresses, and `renewal` renews the certificate
 //!   through any member.
+//! - `enrollment` exchanges a join token for a certificate, and `state_file` reports the result.
 
 mod addresses;
 mod config;
 mod connection;
+mod enrollment;
 mod fallback;
 mod handle;
-mod join;
 mod members;
 mod messages;
 mod metrics;
@@ -36,19 +37,20 @@ mod probe;
 mod renewal;
 mod request_handler;
 mod spool;
+mod state_file;
 mod state_machine;
 #[cfg(test)]
 mod tests;
 mod worker;
 
 pub use config::{JoinConfig, UplinkConfig};
+pub use enrollment::{SavedToken, install_ca, is_enrolled_as};
 pub use fallback::{Fallback, FallbackOutput};
 pub use handle::{StartError, UplinkHandle, start};
-pub use join::{has_valid_certificate, join};
-pub use members::known_members;
 pub use metrics::{ConnectionState, NodeReport, UplinkStatus};
 pub use outgoing::OutgoingAlert;
-pub use probe::{ProbeError, probe};
+pub use renewal::name_mismatch;
 pub use request_handler::RequestHandler;
 pub use spool::{SkipReason, SpoolCounts, SpoolError, SpoolOptions};
+pub use state_file::RunningState;
 pub use worker::BundleExchange;

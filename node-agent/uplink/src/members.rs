@@ -8,11 +8,6 @@ use tiercel_disk::{Durability, write_atomically};
 
 use super::addresses::MEMBERS_MAX;
 
-/// Returns the member addresses that the cluster last sent to the agent with this spool.
-pub fn known_members(spool_directory: &Path) -> Vec<String> {
-    KnownMembers::in_directory(spool_directory).read()
-}
-
 /// A file in the spool directory with one address per line.
 #[derive(Debug, Clone)]
 pub(super) struct KnownMembers {

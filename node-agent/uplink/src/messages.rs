@@ -81,7 +81,14 @@ pub(super) struct Attempt(pub(super) u64);
 /// An event that the connection reports to the worker.
 #[derive(Debug)]
 pub(super) enum ConnectionEvent {
-    Connected,
+    /// The agent got a new certificate, possibly from another cluster.
+    Enrolled {
+        members: Vec<String>,
+    },
+    Connected {
+        /// The name in the agent's certificate.
+        name: String,
+    },
     Response(v1::forward_response::Kind),
     /// The aggregator sent a message or request of an unknown type.
     UnknownMessage,

@@ -17,9 +17,10 @@ use tiercel_health::State;
 use tiercel_proto::error::{Chain, WireError};
 use tiercel_proto::v1::RenewCertificateRequest;
 use tiercel_proto::v1::ingest_client::IngestClient;
-use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles, verify_issued};
+use tiercel_tls::{ClientTls, Credentials, Role, TlsFiles, is_same_host, verify_issued};
 
 use super::config::UplinkConfig;
+use super::enrollment::SavedToken;
 use super::members::KnownMembers;
 
 const DAY: Duration = Duration::from_hours(24);
@@ -55,16 +56,17 @@ pub(super) struct Certificate {
     pub(super) credentials: Arc<OnceLock<Credentials>>,
     /// The files that an operator must provide, if the agent can't join automatically.
     required_files: Option<TlsFiles>,
-    kubernetes_cluster: String,
+    node_name: String,
     renewal_error: Arc<Mutex<Option<String>>>,
 }
 
 impl Certificate {
     pub(super) fn new(credentials: Arc<OnceLock<Credentials>>, config: &UplinkConfig) -> Self {
+        let has_token = config.join.is_some() || SavedToken::path(&config.tls).exists();
         Self {
             credentials,
-            required_files: config.join.is_none().then(|| config.tls.clone()),
-            kubernetes_cluster: config.kubernetes_cluster.clone(),
+            required_files: (!has_token).then(|| config.tls.clone()),
+            node_name: config.node_name.clone(),
             renewal_error: Arc::default(),
         }
     }
@@ -77,8 +79,6 @@ impl Certificate {
             return Some((State::Failed, error.to_string()));
         };
         let renewal_error = self.renewal_error.lock();
-        let identity = credentials.identity();
-        let name = identity.name();
 
         let remaining = time_left(credentials);
         let expiry = match remaining.as_secs() / 3_600 {
@@ -105,18 +105,37 @@ impl Certificate {
                 State::Degraded,
                 format!("{expiry}; renew it with `tiercel-certs renew`"),
             ),
-            (Ok(()), _) if split_cluster(name).1 != self.kubernetes_cluster => (
-                State::Degraded,
-                format!("certificate is for {name}, which does not match `node.cluster`"),
-            ),
             (Ok(()), _) => (State::Ok, "valid".to_owned()),
         };
         Some(health)
     }
 
+    pub(super) fn name_mismatch(&self) -> Option<String> {
+        name_mismatch(self.credentials.get()?, &self.node_name)
+    }
+
     fn set_renewal_error(&self, error: Option<String>) {
         *self.renewal_error.lock() = error;
     }
+}
+
+/// Describes the problem if the certificate doesn't belong to the node named `node_name`. An
+/// operator who issues a certificate by hand may choose any name within the Kubernetes cluster.
+pub fn name_mismatch(credentials: &Credentials, node_name: &str) -> Option<String> {
+    let identity = credentials.identity();
+    let name = identity.name();
+    if split_cluster(name).1 != split_cluster(node_name).1 {
+        return Some(format!(
+            "certificate is for {name}, which does not match `node.cluster`"
+        ));
+    }
+
+    (credentials.is_renewable() && !is_same_host(name, node_name)).then(|| {
+        format!(
+            "this host is named {node_name}, but its alerts are reported as {name} because it was \
+             cloned or renamed; {JOIN_HINT}"
+        )
+    })
 }
 
 fn time_left(credentials: &Credentials) -> Duration {

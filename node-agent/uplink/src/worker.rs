@@ -24,6 +24,7 @@ use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
 use super::outgoing::OutgoingAlert;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
+use super::state_file::{RunningState, StateFile};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
 
 /// Capacity of the worker's queues, enough for about 10,000 alerts. Detection blocks while a queue
@@ -76,6 +77,7 @@ pub(super) struct Worker {
     state_machine: StateMachine,
     send_windows: [SendWindow; 3],
     members: KnownMembers,
+    state_file: StateFile,
     /// What the member on the current connection has announced.
     member_capabilities: Vec<String>,
     inbox: mpsc::Receiver<WorkerCommand>,
@@ -147,6 +149,7 @@ impl Worker {
             state_machine,
             send_windows: [SendWindow::INITIAL; 3],
             members,
+            state_file: StateFile::create(&config.spool.directory),
             member_capabilities: Vec::new(),
             inbox,
             bulk,
@@ -296,7 +299,12 @@ impl Worker {
     /// Updates the connection status and forwards the event to the state machine.
     fn handle_event(&mut self, event: ConnectionEvent, now: Instant) {
         match event {
-            ConnectionEvent::Connected => {
+            ConnectionEvent::Enrolled { members } => {
+                self.members.write(&members);
+                self.apply(Input::Members { addresses: members }, now);
+            }
+            ConnectionEvent::Connected { name } => {
+                self.state_file.write(&RunningState::Connected { name });
                 self.stats.connections += 1;
                 self.is_cluster_replaced = false;
                 self.member_capabilities.clear();
@@ -313,6 +321,9 @@ impl Worker {
             }
             ConnectionEvent::Disconnected { reason } => {
                 tracing::warn!(%reason, "not connected to any aggregator, keeping alerts in the spool");
+                self.state_file.write(&RunningState::Disconnected {
+                    reason: reason.clone(),
+                });
                 self.stats.connection = ConnectionState::Disconnected {
                     reason: Some(reason),
                 };

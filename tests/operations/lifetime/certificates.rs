@@ -38,8 +38,7 @@ fn expired_agent_reconnects_only_within_grace_period() {
 
     // Running `tiercel-agent join`, as the messages above suggest, reconnects the agent. It then
     // delivers the alert that it raised while it was rejected.
-    site.run_until(&Site::join_commands("forgotten"), "joined as");
-    site.expect_agent("forgotten", "connected");
+    site.join("forgotten");
 
     // The earlier alert is past the retention period, but its incident is still unresolved.
     site.expect_markers(&(&markers("back", 1) | &markers("late", 1)));
@@ -55,8 +54,7 @@ fn revoked_host_is_unprotected_until_it_rejoins_or_is_removed() {
     site.expect_agent("web", "rejected");
     site.expect_warning("1 host unprotected");
 
-    site.run_until(&Site::join_commands("web"), "joined as");
-    site.expect_agent("web", "connected");
+    site.join("web");
     site.expect_no_warnings();
     site.machine("web").shut_down();
 
@@ -145,9 +143,11 @@ fn rejects_lookalike_node_names() {
 
     for name in ["node-1.x", "NODE-1", "thief.example.org", "Thief"] {
         site.install_agent(name);
-        let commands = Site::join_commands(name);
-        let (_, join) = commands.split_once('\n').unwrap();
-        site.run(&format!("cp stolen {name}/token; ! {join}"));
+        site.start_joining(name, "stolen");
+        site.run_until(
+            &format!("cat {name}/spool/connection"),
+            "the cluster refused this host",
+        );
         site.wait("no certificate", || {
             ensure!(!site.path(name).join("agent.pem").exists());
             Ok(())

@@ -38,8 +38,7 @@ fn reverted_and_cloned_nodes_deliver_all_alerts() {
     // Another node is installed from an image that contains the spool.
     site.install_agent("clone");
     site.run("cp -a web/spool clone/spool");
-    site.run_until(&Site::join_commands("clone"), "joined as");
-    site.machine("clone").power_on();
+    site.join("clone");
     for agent in ["clone", "web"] {
         for marker in markers(agent, 5) {
             site.raise_alert(agent, &marker);

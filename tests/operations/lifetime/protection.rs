@@ -204,9 +204,10 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     for (config, host, _) in hosts {
         site.machine(&host).cut_power();
         site.machine(&host).config = config;
-        site.machine(&host).power_on();
         if host.ends_with("revoked") {
-            site.run_until(&Site::join_commands(&host), "joined as");
+            site.join(&host);
+        } else {
+            site.machine(&host).power_on();
         }
     }
     site.run_until("tiercelctl cluster doctor || true", "23 of 23 hosts");

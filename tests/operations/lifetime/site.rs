@@ -237,22 +237,34 @@ impl Site {
         self.machine(name).write_config();
     }
 
-    /// Returns the commands that enroll a node with a new token. They run with a private `/run`, so
-    /// that `tiercel-agent join` can't start a service on the test host.
-    pub(super) fn join_commands(name: &str) -> String {
+    /// Runs `tiercel-agent join` on a node and restarts its agent. The command gets a private
+    /// `/run`, so that it can't start a service on the test host.
+    pub(super) fn start_joining(&mut self, name: &str, token_file: &str) {
+        if self.machine(name).daemon.is_some() {
+            self.machine(name).shut_down();
+        }
         let as_root = unshare_root_option();
-        format!(
-            "tiercelctl agents token create -o json | jq -r .token > {name}/token
-             unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; \
-             tiercel-agent join --server $server --config {name}/config.yaml --token-file {name}/token\""
-        )
+        let join = format!(
+            "! unshare {as_root} --mount sh -c \"mount -t tmpfs tmpfs /run; tiercel-agent join \
+             --server $server --config {name}/config.yaml --token-file {token_file} --timeout 0s\""
+        );
+        self.run_until(&join, "start or restart the agent");
+        self.machine(name).power_on();
+    }
+
+    /// Enrolls a node with a new token, and waits for its agent to connect.
+    pub(super) fn join(&mut self, name: &str) {
+        self.run_until(
+            "tiercelctl agents token create -o json | jq -r .token > token",
+            "",
+        );
+        self.start_joining(name, "token");
+        self.expect_agent(name, "connected");
     }
 
     pub(super) fn add_agent(&mut self, name: &str) {
         self.install_agent(name);
-        self.run_until(&Self::join_commands(name), "joined as");
-        self.machine(name).power_on();
-        self.expect_agent(name, "connected");
+        self.join(name);
     }
 
     /// Makes a running agent raise an alert whose output is `marker`.

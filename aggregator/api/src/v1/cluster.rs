@@ -369,17 +369,22 @@ async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
     })
 }
 
-/// Returns a warning if any agent's last heartbeat had a problem with restarts, such as a crash loop.
-fn agent_restart_warning(state: &tiercel_state::State) -> Option<String> {
+/// Returns a warning that starts with `problem` if `check` was unhealthy in any agent's last
+/// heartbeat.
+fn agent_check_warning(
+    state: &tiercel_state::State,
+    check: Check,
+    problem: &str,
+) -> Option<String> {
     let mut affected = state.agents().iter().filter_map(|(name, agent)| {
         let mut checks = agent.report.checks.iter();
-        let restarts = checks.find(|check| check.id.is(Check::Restarts))?;
-        Some((name, &restarts.reason))
+        let result = checks.find(|result| result.id.is(check))?;
+        Some((name, &result.reason))
     });
 
     let (name, reason) = affected.next()?;
     let agents = pluralize(1 + affected.count(), "agent");
-    Some(format!("crashes of {agents}, including {name}: {reason}"))
+    Some(format!("{problem} {agents}, including {name}: {reason}"))
 }
 
 /// Returns a warning if any connected agent runs a different release than this member.
@@ -474,7 +479,8 @@ pub(crate) async fn doctor(
     api.view.read(&mut |state| {
         coverage = to_rest::coverage(state);
         warnings.extend(agent_release_warning(state));
-        warnings.extend(agent_restart_warning(state));
+        warnings.extend(agent_check_warning(state, Check::Restarts, "crashes of"));
+        warnings.extend(agent_check_warning(state, Check::NodeName, "wrong name on"));
         warnings.extend(orphaned_token_warnings(state, now));
     });
     warnings.extend_from_slice(&api.config.get().routing_warnings);

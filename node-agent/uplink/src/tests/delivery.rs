@@ -44,7 +44,7 @@ impl Setup {
             aggregators: aggregators.iter().map(ToString::to_string).collect(),
             server_name: None,
             join: None,
-            kubernetes_cluster: String::new(),
+            node_name: "web-7".to_owned(),
             tls: self.pki.issue(
                 Role::Agent,
                 &format!("web-{}", self.cluster.read(|state| state.agents.len())),
