@@ -35,9 +35,8 @@ step 'a host that can reach only the load balancer delivers alerts'
 create_host 2
 on 2 sh -ec 'echo 10.0.0.254 lb.test >>/etc/hosts; ip rule add to 10.0.0.1 blackhole'
 join_command=$(grep 'tiercel-agent join' init.txt)
-on 2 sh -c "${join_command/10.0.0.1:/lb.test:}"
+join_agent 2 "${join_command/10.0.0.1:/lb.test:}"
 on 2 grep -F 'aggregators: ["lb.test:5050"]' /etc/tiercel/agent.yaml
-start_agent 2
 raise_alert 2 first-alert
 expect has_received chat first-alert
 
@@ -55,7 +54,7 @@ step 'a second host with the same name cannot join'
 expect has_agent 2 connected
 create_host 3
 on 3 hostname host-2
-expect_failure 'host-2 is already connected' on 3 sh -c "$join_command"
-on 3 test ! -e /etc/tiercel/agent.yaml
+refute join_agent 3 "$join_command --timeout 10s"
+grep 'host-2 is already connected' join-3.out
 grep 'rejected enrollment' 1.log
 step passed

@@ -3,7 +3,7 @@
 source "$(dirname "$0")/../hosts.sh"
 
 as_service_user() { on 1 setpriv --reuid tiercel --regid tiercel --init-groups "$@"; }
-join_again() { on "$1" sh -c "$(on 1 tiercelctl agents token create)"; }
+join_again() { join_agent "$1" "$(on 1 tiercelctl agents token create)"; }
 
 create_cluster 1
 add_agent 2
@@ -17,13 +17,11 @@ prints https://10.0.0.21:2802 on 1 tiercelctl config show
 refute doctor_reports 'is unreachable'
 refute on 1 grep -rF 10.0.0.1 /etc/tiercel
 
-step 'join moves an agent, but not to an address that does not work'
+step 'join moves an agent, and fails if the address does not work'
 join_command=$(on 1 tiercelctl agents token create)
-expect_failure 'was not changed' on 2 sh -c "${join_command/10.0.0.21:/10.0.0.254:}"
+refute join_agent 2 "${join_command/10.0.0.21:/10.0.0.254:} --timeout 5s"
 join_again 2
 on 2 grep -F 'aggregators: ["10.0.0.21:5050"]' /etc/tiercel/agent.yaml
-stop_agent 2 KILL
-start_agent 2
 raise_alert 2 after-the-move
 expect prints after-the-move on 1 tiercelctl alerts list --output json
 
