@@ -14,8 +14,7 @@ for number in 1 2 9; do new_host $number; done
 on 1 tiercel-aggregator init --address $name >init.txt
 start 1
 expect on 1 tiercelctl cluster wait
-on 9 sh -c "$(grep 'tiercel-agent join' init.txt)"
-start_agent 9
+join_agent 9 "$(grep 'tiercel-agent join' init.txt)"
 
 age-keygen -o backup.key
 on 1 tiercelctl config apply --yes - <<YAML

@@ -13,8 +13,8 @@ use tiercel_certs::is_service_account_token;
 use tiercel_rest as rest;
 use tiercel_state::{
     AgentReplacement, AgentState, AgentToken, AgentTokenChange, Author, AuthorKind, Change,
-    Creator, EnrollmentRejection, Revocation, SecretHash, Sender, UnixMillis, UserAction,
-    UserActionError, internal_alert, rfc3339,
+    Creator, EnrollmentRejection, ReportedOutage, Revocation, SecretHash, Sender, UnixMillis,
+    UserAction, UserActionError, internal_alert, rfc3339,
 };
 use tiercel_tls::{Identity, Role, check_cluster_name, is_same_host};
 
@@ -195,10 +195,16 @@ async fn enroll(api: &Api, body: &rest::NewAgent, client: IpAddr) -> Result<Stri
             times.invalidated_at = Some(at);
             let config = api.config.get();
             let alert = enrollment.replacement_alert(client, times.cluster);
-            let alert = config
+            let mut alert = config
                 .router
                 .route((&alert).into(), Sender::cluster(), times.cluster)
                 .expect("the alert has a rule and a priority");
+            // The new host must not be able to resolve the incident by leaving.
+            alert.outage = Some(Box::new(ReportedOutage {
+                member: None,
+                checks: Vec::new(),
+                resolves_automatically: false,
+            }));
 
             UserAction::ReplaceAgent(Box::new(AgentReplacement {
                 agent: body.name.as_str().into(),

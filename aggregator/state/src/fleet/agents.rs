@@ -412,9 +412,11 @@ impl Agents {
 
     /// Removes the hosts that haven't been expected for a day, and prunes old removal records.
     pub(crate) fn expire(&mut self, now: UnixMillis) {
-        self.by_name.retain(|_, agent| {
-            agent.is_expected || now.since_ms(agent.last_heartbeat_at) < UNEXPECTED_RETENTION_MS
-        });
+        let is_long_gone = |_: &Text, agent: &mut Agent| {
+            !agent.is_expected && now.since_ms(agent.last_heartbeat_at) >= UNEXPECTED_RETENTION_MS
+        };
+        let gone = self.by_name.extract_if(.., is_long_gone);
+        self.removed.extend(gone.map(|(name, _)| (name, now)));
 
         // Keep at most `AGENTS_MAX` removals, evicting the oldest.
         let mut times = Vec::from_iter(self.removed.values().copied());
