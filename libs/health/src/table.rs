@@ -342,8 +342,9 @@ checks! {
     /// mostly invalid, a batch was too large, the token file is unreadable, or a log file was
     /// removed, truncated or rotated before it was read.
     KubernetesAudit in KubernetesAudit,
-    /// Degraded if a [filesystem is hung](metadata.md#hung-file-systems), `tiercel-helper` isn't
-    /// responding, or the agent lacks the `SETUID` or `SETGID` capability.
+    /// Degraded if a [filesystem is hung](metadata.md#hung-file-systems), lookups keep timing out
+    /// for a minute, `tiercel-helper` isn't responding, or the agent lacks the `SETUID` or `SETGID`
+    /// capability.
     Lookups in Metadata,
     /// Degraded if files [aren't being hashed](../tasks/indicators.md#hashes-in-alerts-and-rules).
     Hashes in Metadata,

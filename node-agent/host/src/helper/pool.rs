@@ -6,7 +6,8 @@
 //! time spent on slow lookups.
 //!
 //! Overflow policy: a lookup that times out or is rejected returns `None` and is counted in a
-//! metric.
+//! metric. On a saturated machine, a worker occasionally times out just waiting for a CPU, so only
+//! lasting problems affect the `lookups` health check.
 
 use std::collections::BTreeSet;
 use std::io::ErrorKind;
@@ -21,7 +22,7 @@ use serde::de::DeserializeOwned;
 use super::lookup::{AnyLookup, Lookup};
 use super::serve::Role;
 use super::worker::{Supervisor, Worker};
-use crate::health::{Check, components, report_problem};
+use crate::health::{Check, PROGRESS_TIMEOUT, components, report_problem};
 use crate::metrics::counter_with;
 use crate::time_budget::TimeBudget;
 
@@ -44,21 +45,18 @@ const SLOW_FACTOR: u32 = 3;
 /// about two consecutive timeouts.
 const DEBT_MAX: Duration = Duration::from_secs(1);
 
-/// How long the health warning for a failed lookup lasts. This is short enough that a single
-/// timeout doesn't raise an alert.
-const HEALTH_WARNING_TTL: Duration = Duration::from_secs(10);
+/// Failed lookups belong to the same streak if they are at most this far apart.
+const STREAK_GAP_MAX: Duration = Duration::from_secs(10);
+
+/// A streak of failed lookups is reported once it has lasted this long, and for this long after it
+/// ends.
+const STREAK_REPORTED_AFTER: Duration = Duration::from_mins(1);
 
 /// The delay before retrying a supervisor that failed to start a worker. A retry can succeed,
 /// because the machine may just have been busy.
 const RETRY_DELAY: Duration = Duration::from_secs(20);
 
-static POOL: Mutex<Pool> = Mutex::new(Pool {
-    idle: Vec::new(),
-    stuck: Vec::new(),
-    budget: TimeBudget::FULL,
-    supervisor_failed_at: None,
-    capability_warning: None,
-});
+static POOL: Mutex<Pool> = Mutex::new(Pool::EMPTY);
 
 static LOOKUPS: OnceLock<&[&dyn AnyLookup]> = OnceLock::new();
 
@@ -67,8 +65,12 @@ struct Pool {
     idle: Vec<Worker>,
     stuck: Vec<StuckWorker>,
     budget: TimeBudget,
+    /// The latest streak of lookups that timed out or were rejected.
+    failures: Option<Streak>,
     /// Set if the supervisor failed to start the latest worker and the pool fell back to a thread.
-    supervisor_failed_at: Option<Instant>,
+    supervisor_failures: Option<Streak>,
+    /// The latest worker, if it didn't start in time.
+    late_worker: Option<Worker>,
     /// Workers keep the capabilities that the agent started with, so these are checked only once.
     capability_warning: Option<&'static str>,
 }
@@ -78,6 +80,21 @@ struct StuckWorker {
     name: &'static str,
     subject: u32,
     worker: Worker,
+    since: Instant,
+}
+
+/// When the first and the last of a series of failures happened.
+#[derive(Debug, Clone, Copy)]
+struct Streak {
+    first: Instant,
+    last: Instant,
+}
+
+impl Streak {
+    fn extend_or_start(streak: Option<Self>, now: Instant) -> Self {
+        let first = streak.map_or(now, |streak| streak.first);
+        Self { first, last: now }
+    }
 }
 
 /// Registers the lookups and starts the supervisor. Must be called before the agent drops
@@ -100,18 +117,19 @@ pub fn capability_warning() -> Option<&'static str> {
 
 /// Starts a worker process, falling back to a thread if the supervisor fails.
 pub fn new_worker() -> Option<Worker> {
-    let process = Worker::start(Role::Files);
+    let late_worker = match Worker::request(Role::Files) {
+        Ok(worker) => match worker.wait_until_ready() {
+            Ok(()) => {
+                pool().record_worker_start();
+                return Some(worker);
+            }
+            Err(error) => (error.kind() == ErrorKind::WouldBlock).then_some(worker),
+        },
+        Err(_) => None,
+    };
 
-    let failed_at = process.is_err().then(Instant::now);
-    let previous_failure = std::mem::replace(&mut pool().supervisor_failed_at, failed_at);
-    if previous_failure.is_some() && process.is_ok() {
-        // The supervisor has recovered, so drop the fallback threads.
-        pool().idle.clear();
-    }
-
-    process
-        .ok()
-        .or_else(|| Worker::start_thread(LOOKUPS.get()?).ok())
+    pool().record_supervisor_failure(late_worker);
+    Worker::start_thread(LOOKUPS.get()?).ok()
 }
 
 /// Locks the pool and removes stuck workers that have since responded or exited.
@@ -122,13 +140,61 @@ fn pool() -> MutexGuard<'static, Pool> {
 }
 
 impl Pool {
+    const EMPTY: Self = Self {
+        idle: Vec::new(),
+        stuck: Vec::new(),
+        budget: TimeBudget::FULL,
+        failures: None,
+        supervisor_failures: None,
+        late_worker: None,
+        capability_warning: None,
+    };
+
     /// Takes an idle worker. If a failed supervisor is due for a retry, drops the worker instead so
     /// that the caller starts a new one.
     fn take_idle(&mut self) -> Option<Worker> {
         self.idle.pop().filter(|_| {
-            self.supervisor_failed_at
-                .is_none_or(|failed_at| failed_at.elapsed() < RETRY_DELAY)
+            self.supervisor_failures
+                .is_none_or(|failures| failures.last.elapsed() < RETRY_DELAY)
         })
+    }
+
+    fn record_worker_start(&mut self) {
+        if self.supervisor_failures.take().is_some() {
+            // The supervisor has recovered, so drop the fallback threads.
+            self.idle.clear();
+            self.late_worker = None;
+        }
+    }
+
+    fn record_supervisor_failure(&mut self, late_worker: Option<Worker>) {
+        let ongoing = self
+            .supervisor_failures
+            .filter(|_| !self.has_late_worker_started());
+        self.supervisor_failures = Some(Streak::extend_or_start(ongoing, Instant::now()));
+        self.late_worker = late_worker;
+    }
+
+    fn has_late_worker_started(&self) -> bool {
+        self.late_worker
+            .as_ref()
+            .is_some_and(|worker| !worker.is_stuck())
+    }
+
+    /// Returns whether the supervisor is failing to start workers, as opposed to just being slow.
+    fn is_supervisor_failing(&self) -> bool {
+        let has_lasted = |failures: Streak| failures.first.elapsed() >= PROGRESS_TIMEOUT;
+        self.supervisor_failures.is_some_and(has_lasted) && !self.has_late_worker_started()
+    }
+
+    /// Records a failed lookup, and returns whether its streak has lasted long enough to report.
+    fn record_failure(&mut self, now: Instant) -> bool {
+        let ongoing = self
+            .failures
+            .filter(|streak| now.saturating_duration_since(streak.last) <= STREAK_GAP_MAX);
+        let streak = Streak::extend_or_start(ongoing, now);
+        self.failures = Some(streak);
+        now.saturating_duration_since(streak.first) >= STREAK_REPORTED_AFTER
     }
 
     /// Returns whether a lookup may run, given the stuck workers and the time budget.
@@ -182,11 +248,10 @@ impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
                 &[("lookup", self.name)],
             )
             .increment(1);
-            components().warn(
-                Check::Lookups,
-                "lookups are too slow, so events may be missing names",
-                HEALTH_WARNING_TTL,
-            );
+            if pool().record_failure(Instant::now()) {
+                let reason = "lookups keep timing out, so events may be missing names";
+                components().warn(Check::Lookups, reason, STREAK_REPORTED_AFTER);
+            }
         }
         response
     }
@@ -217,6 +282,7 @@ impl<Req: Serialize, Resp: DeserializeOwned> Lookup<Req, Resp> {
                     name: self.name,
                     subject,
                     worker,
+                    since: Instant::now(),
                 });
                 None
             }
@@ -245,14 +311,20 @@ pub fn reset_budget() {
 
 /// Updates the `lookups` health check.
 pub fn report_health() {
-    let stuck_names: BTreeSet<_> = pool().stuck.iter().map(|stuck| stuck.name).collect();
-    let stuck = Vec::from_iter(stuck_names).join(", ");
-    let has_supervisor = Supervisor::get().is_some_and(Supervisor::is_running)
-        && pool().supervisor_failed_at.is_none();
+    let hung_names: BTreeSet<_> = pool()
+        .stuck
+        .iter()
+        .filter(|stuck| stuck.since.elapsed() >= PROGRESS_TIMEOUT)
+        .map(|stuck| stuck.name)
+        .collect();
+    let hung = Vec::from_iter(hung_names).join(", ");
 
-    let problem = if !stuck.is_empty() {
+    let has_supervisor =
+        Supervisor::get().is_some_and(Supervisor::is_running) && !pool().is_supervisor_failing();
+
+    let problem = if !hung.is_empty() {
         Some(format!(
-            "a filesystem is not responding to lookups ({stuck}), so events may be missing names; \
+            "a filesystem is not responding to lookups ({hung}), so events may be missing names; \
              check network and FUSE mounts"
         ))
     } else if !has_supervisor {
@@ -261,4 +333,25 @@ pub fn report_health() {
         pool().capability_warning.map(str::to_owned)
     };
     report_problem(Check::Lookups, problem);
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Fails a lookup at each of the given seconds, and returns the first one that is reported.
+    fn first_reported(seconds: impl IntoIterator<Item = u64>) -> Option<u64> {
+        let start = Instant::now();
+        let mut pool = Pool::EMPTY;
+        seconds
+            .into_iter()
+            .find(|&second| pool.record_failure(start + Duration::from_secs(second)))
+    }
+
+    #[test]
+    fn only_lasting_failures_are_reported() {
+        assert_eq!(first_reported((0..3600).step_by(11)), None);
+        assert_eq!(first_reported((0..50).chain(70..120)), None);
+        assert_eq!(first_reported((0..3600).step_by(10)), Some(60));
+    }
 }

@@ -72,6 +72,12 @@ pub struct Worker(UnixStream);
 impl Worker {
     /// Asks the supervisor to start a worker, and waits until the worker is ready.
     pub fn start(role: Role) -> io::Result<Self> {
+        let worker = Self::request(role)?;
+        worker.wait_until_ready().map(|()| worker)
+    }
+
+    /// Asks the supervisor to start a worker, without waiting for it.
+    pub(super) fn request(role: Role) -> io::Result<Self> {
         let supervisor = Supervisor::get().ok_or(io::ErrorKind::NotConnected)?;
         let (ours, theirs) = UnixStream::pair()?;
 
@@ -87,9 +93,7 @@ impl Worker {
             &mut control,
             flags,
         )?;
-
-        drop(theirs);
-        Self::wait_until_ready(ours)
+        Ok(Self(ours))
     }
 
     /// Starts a thread instead of a process. If the thread gets stuck in the kernel, the agent
@@ -99,13 +103,15 @@ impl Worker {
         std::thread::Builder::new()
             .name("lookups".to_owned())
             .spawn(move || serve::serve_lookups(&theirs, lookups))?;
-        Self::wait_until_ready(ours)
+
+        let worker = Self(ours);
+        worker.wait_until_ready().map(|()| worker)
     }
 
-    fn wait_until_ready(socket: UnixStream) -> io::Result<Self> {
-        socket.set_read_timeout(Some(WORKER_START_TIMEOUT))?;
-        socket.set_write_timeout(Some(WORKER_START_TIMEOUT))?;
-        receive(&socket).map(|_| Self(socket))
+    pub(super) fn wait_until_ready(&self) -> io::Result<()> {
+        self.0.set_read_timeout(Some(WORKER_START_TIMEOUT))?;
+        self.0.set_write_timeout(Some(WORKER_START_TIMEOUT))?;
+        receive(&self.0).map(drop)
     }
 
     /// Runs a lookup and returns the response and the time spent in the worker.
