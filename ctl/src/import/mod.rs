@@ -42,6 +42,9 @@ use options::{merge, remove, take_shared, write_aggregator_files};
 pub(crate) use input::read;
 pub(crate) use preview::{PreviewArguments, preview};
 
+/// Where our chart mounts the files that it generates.
+const CHART_CONFIG_DIR: &str = "/etc/tiercel/config/";
+
 #[derive(Debug, Clone, Args)]
 pub(crate) struct ImportArguments {
     /// Tool to import from.
@@ -116,6 +119,7 @@ pub(crate) fn run(arguments: &ImportArguments, output: &mut Output) -> anyhow::R
         .with_context(|| format!("failed to import {}", arguments.file.display()))?;
     if let Some(daemon) = daemon {
         converted = daemon_config(converted, daemon);
+        keep_chart_rules(&config, &mut converted);
     }
 
     if let Some(directory) = output_dir {
@@ -160,6 +164,17 @@ fn daemon_config(mut values: Value, daemon: &str) -> Value {
     } else {
         json!({})
     }
+}
+
+/// Puts the chart's own rule files before the imported ones, which would otherwise replace them.
+fn keep_chart_rules(base: &Value, converted: &mut Value) {
+    let Some(Value::Array(files)) = converted.pointer_mut("/rules/files") else {
+        return;
+    };
+
+    let base_files = base["rules"]["files"].as_array().into_iter().flatten();
+    let chart_files = base_files.filter(|file| section::text(file).starts_with(CHART_CONFIG_DIR));
+    files.splice(..0, chart_files.cloned());
 }
 
 /// Returns the base configuration's `notes`, followed by notes on settings that weren't imported.

@@ -14,8 +14,10 @@ use serde_json::Value;
 use super::converter::Converter;
 use super::falco_values::{self, TIERCEL_VALUES, parse_values};
 use super::input::Input;
+use super::options::remove;
+use super::secrets::write_private;
 use super::section::text;
-use crate::output::Output;
+use crate::output::{Output, message, yaml};
 
 /// Falco plugins whose functionality is built into the agent.
 const REPLACED_PLUGINS: [&str; 4] = ["container", "json", "k8saudit", "k8smeta"];
@@ -32,6 +34,11 @@ pub(crate) struct PreviewArguments {
     /// Name of the Helm release.
     #[arg(long, default_value = "falco", value_name = "NAME")]
     release: String,
+
+    /// Write the values to this file, adding the ones that keep Falco's rules and pod names in any
+    /// later upgrade. The file contains any secrets that are in the values.
+    #[arg(long, value_name = "FILE")]
+    write_values: Option<PathBuf>,
 }
 
 /// The `config preview` report. Each entry is a sentence and never contains secrets.
@@ -52,56 +59,48 @@ struct Release<'a> {
     falco: Value,
     /// The converted Tiercel chart values, excluding defaults.
     tiercel: Value,
+    /// The values that have no effect, and why.
+    notes: Vec<String>,
 }
 
-/// Prints the report.
+/// Prints the report, and writes the values file if requested.
 ///
 /// # Errors
 /// Fails if the file can't be read or the chart would reject its values.
 pub(crate) fn preview(arguments: &PreviewArguments, output: &mut Output) -> anyhow::Result<()> {
-    let preview = Preview::read(arguments)
+    let release = Release::read(arguments)
         .with_context(|| format!("failed to import {}", arguments.file.display()))?;
+    let preview = Preview::new(&release)?;
     output.document(&preview, Preview::lines)?;
 
     ensure!(
         preview.errors.is_empty(),
         "the chart would reject these values"
     );
+
+    if let Some(path) = &arguments.write_values {
+        write_private(path, &yaml(&release.explicit_values())?)?;
+        message(&format!(
+            "Wrote {}. Pass it to `helm upgrade` with --values.",
+            path.display()
+        ));
+    }
     Ok(())
 }
 
 impl Preview {
-    fn read(arguments: &PreviewArguments) -> anyhow::Result<Self> {
-        let mut converter = Converter::new(Path::new("/etc/tiercel/secrets"));
-        let Input::Text(file) = Input::read(&arguments.file)? else {
-            bail!("expected a YAML file, found environment variables");
-        };
-
-        // Helm prints `null` for a release that has only default values.
-        let file = file.trim_start_matches(HELM_HEADING);
-        let mut falco = parse_values(if file.trim() == "null" { "{}" } else { file })?;
-        falco["release"] = arguments.release.as_str().into();
-
-        // Run the conversion that the chart's pods run at startup. The pods also read variables
-        // from Secrets, which aren't available here.
-        let no_variables = Some(Vec::new());
-        let tiercel = falco_values::convert(&falco.to_string(), no_variables, &mut converter)?;
-        let release = Release {
-            name: &arguments.release,
-            falco,
-            tiercel,
-        };
-
+    fn new(release: &Release<'_>) -> anyhow::Result<Self> {
         let mut preview = Self {
             errors: [release.typo_errors()?, release.compatibility_errors()].concat(),
-            ignored: converter.notes().collect(),
+            ignored: release.notes.clone(),
             ..Self::default()
         };
-        preview.describe_agents(&release);
-        preview.describe_rules(&release);
-        preview.describe_sidekick(&release);
-        preview.describe_web_ui(&release);
-        preview.describe_aggregators(&release);
+        preview.describe_agents(release);
+        preview.describe_architectures(release);
+        preview.describe_rules(release);
+        preview.describe_sidekick(release);
+        preview.describe_web_ui(release);
+        preview.describe_aggregators(release);
         Ok(preview)
     }
 
@@ -126,6 +125,28 @@ impl Preview {
              the aggregators."
                 .to_owned(),
         );
+
+        let containers = &release.tiercel["agent"]["config"]["containers"];
+        let change = if containers["kubernetes_api"]["enabled"] == false {
+            "Agents can't read pod specs, so they report probes as exec sessions, and debug \
+             containers as part of the workload."
+        } else {
+            "Agents can read all pod specs, which they need to tell probes from exec sessions."
+        };
+        self.changes.push(change.to_owned());
+    }
+
+    fn describe_architectures(&mut self, release: &Release<'_>) {
+        let architectures = match release.tiercel["images"]["architectures"].as_array() {
+            // An empty list allows every architecture.
+            Some(names) if names.is_empty() => return,
+            Some(names) => names.iter().map(text).collect::<Vec<_>>().join(" and "),
+            None => "amd64 (and arm64, with a released chart)".to_owned(),
+        };
+        self.changes.push(format!(
+            "Agents run only on {architectures}. Nodes with other architectures are no longer \
+             monitored; see images.architectures."
+        ));
     }
 
     fn describe_rules(&mut self, release: &Release<'_>) {
@@ -236,7 +257,40 @@ impl Preview {
     }
 }
 
-impl Release<'_> {
+impl<'a> Release<'a> {
+    fn read(arguments: &'a PreviewArguments) -> anyhow::Result<Self> {
+        let mut converter = Converter::new(Path::new("/etc/tiercel/secrets"));
+        let Input::Text(file) = Input::read(&arguments.file)? else {
+            bail!("expected a YAML file, found environment variables");
+        };
+
+        // Helm prints `null` for a release that has only default values.
+        let file = file.trim_start_matches(HELM_HEADING);
+        let mut falco = parse_values(if file.trim() == "null" { "{}" } else { file })?;
+        falco["release"] = arguments.release.as_str().into();
+
+        // Run the conversion that the chart's pods run at startup. The pods also read variables
+        // from Secrets, which aren't available here.
+        let no_variables = Some(Vec::new());
+        let tiercel = falco_values::convert(&falco.to_string(), no_variables, &mut converter)?;
+        remove(&mut falco, "release");
+        Ok(Self {
+            name: &arguments.release,
+            falco,
+            tiercel,
+            notes: converter.notes().collect(),
+        })
+    }
+
+    /// Returns the values, plus those that the chart would otherwise have to infer.
+    fn explicit_values(&self) -> Value {
+        let mut values = self.falco.clone();
+        for name in ["falcoName", "rules"] {
+            values[name] = self.tiercel[name].clone();
+        }
+        values
+    }
+
     /// Returns the name prefix for our Kubernetes objects.
     fn prefix(&self) -> &str {
         let name_override = self.tiercel["fullnameOverride"].as_str();

@@ -127,7 +127,8 @@ falcosidekick:
               enabled: true
             ingress:
               host: a.example.org
-              tlsSecretName: tls
+              tls:
+                - secretName: tls
             agent:
               config:
                 outputs:

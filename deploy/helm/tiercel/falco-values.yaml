@@ -24,8 +24,6 @@ falcoctl.artifact.install.mounts.volumeMounts: agent.volumeMounts
 falcoctl.artifact.follow.env: agent.env
 falcoctl.artifact.follow.envFrom: agent.envFrom
 falcoctl.artifact.follow.mounts.volumeMounts: agent.volumeMounts
-collectors.kubernetes.enabled: agent.config.containers.kubernetes_api.enabled
-kubernetesSupport.enabled: agent.config.containers.kubernetes_api.enabled
 falco.grpc.enabled: agent.config.outputs.grpc.enabled
 serviceMonitor.create: monitoring.serviceMonitor.enabled
 serviceMonitor.labels: monitoring.serviceMonitor.labels
@@ -61,5 +59,5 @@ falcosidekick.webui.ingress.enabled: ingress.enabled
 falcosidekick.webui.ingress.ingressClassName: ingress.className
 falcosidekick.webui.ingress.annotations: ingress.annotations
 falcosidekick.webui.ingress.hosts.0.host: ingress.host
-falcosidekick.webui.ingress.tls.0.secretName: ingress.tlsSecretName
+falcosidekick.webui.ingress.tls: ingress.tls
 falcosidekick.webui.redis.storageClass: aggregator.persistence.storageClassName

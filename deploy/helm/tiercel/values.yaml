@@ -30,11 +30,11 @@ fullnameOverride: ""
 namespaceOverride: ""
 # Keeps log pipelines and policies that select Falco pods working. If set, agents use this value as their `app.kubernetes.io/name`
 # label, their container is named `falco`, and the aggregators don't print alerts. Setting it also makes the chart treat unknown
-# values as Falco's instead of rejecting them. Defaults to `falco` if a Falco-specific value is set or the release name contains `falco`.
+# values as Falco's instead of rejecting them. Defaults to `falco` if the release replaces Falco; see docs/reference/falco.md.
 falcoName: ""
 
 # Rule set to load: `builtin`, `falco` or `both`. Agents pull the Falco project's rules from ghcr.io (see `rules.pull` in agent.yaml).
-# `auto` selects `both` if the release replaces Falco and sets `customRules` or any Falco chart values, and `builtin` otherwise.
+# `auto` selects `both` if the release replaces Falco, and `builtin` otherwise.
 rules: auto
 
 # Custom rule files, keyed by filename and loaded after the selected rule set and `agent.config.rules.files`. For example:
@@ -186,8 +186,8 @@ ingress:
   host: ""
   # Ingress annotations.
   annotations: {}
-  # Secret that holds the host's TLS certificate.
-  tlsSecretName: ""
+  # The Ingress's `tls` entries, such as [{hosts: [HOST], secretName: NAME}].
+  tls: []
 # Gateway API alternative to `ingress`.
 httpRoute: {enabled: false, parentRefs: [], host: ""}
 

@@ -34,9 +34,9 @@ def import_falco_values(*arguments, text=None):
     return result.stdout
 
 
-def preview(values):
+def preview(values, *arguments):
     """Returns the `config preview` report and whether the command succeeded."""
-    command = [sys.argv[1], "config", "preview", "-", "--output", "json"]
+    command = [sys.argv[1], "config", "preview", "-", "--output", "json", *arguments]
     result = subprocess.run(command, input=json.dumps(values), capture_output=True, text=True)
     assert result.stdout, result.stderr
     return json.loads(result.stdout), result.returncode == 0

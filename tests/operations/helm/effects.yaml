@@ -14,12 +14,12 @@
   aggregator: ["falco.httpOutput: unknown value; did you mean http_output?", "did you mean enabled?", "did you mean tolerations?", its own service accounts]
 - {values: {falco: {grpc: null}, falcosidekick: null}, aggregator: ["notes: []"]}
 - values: {}
-  agent: ["builtin: true", not pull, "server: 'falco.falco.svc:2802'", "listen: '[::]:8765'"]
+  agent: ["builtin: true", "artifacts: ['falco-rules:5']", "kubernetes_api: {enabled: true}", "server: 'falco.falco.svc:2802'", "listen: '[::]:8765'"]
   aggregator: [not 0.0.0.0, not api_http]
   DaemonSet/falco-agent: [not initContainers, not KILL, "values: [linux]", "values: [fargate]"]
   Service/falco: ["prometheus.io/scrape: 'true'"]
 - values: {customRules: {a.yaml: "[]"}}
-  agent: ["artifacts: ['falco-rules:5']", "builtin: true", "files: [/etc/tiercel/rules.d]"]
+  agent: ["artifacts: ['falco-rules:5']", "builtin: true", "files: [/etc/tiercel/config/own-pods.yaml, /etc/tiercel/rules.d]"]
 - {values: {enabled: true}, agent: ["builtin: true"]}
 - {values: {rules: falco, tty: true}, agent: ["artifacts: ['falco-rules:5']", "builtin: false"]}
 - {values: {rules: builtin, tty: true, customRules: {a.yaml: "[]"}}, agent: ["builtin: true", not pull]}
@@ -38,7 +38,7 @@
   agent:
     - "artifacts: ['r/falco-rules:5', 'falco-incubating-rules:6']"
     - "credentials_file: FILE_WITH_7b226175746873223a7b2272223a7b22757365726e616d65223a2275222c2270617373776f7264223a22703b71227d7d7d, files: [falco_rules.yaml, falco-incubating_rules.yaml], interval: 0s"
-    - "files: [/etc/tiercel/rules.d, /custom/b.yaml]"
+    - "files: [/etc/tiercel/config/own-pods.yaml, /etc/tiercel/rules.d, /custom/b.yaml]"
     - "skip_missing: true"
     - "overrides: [{disable: {tag: network}}]"
     - "append_output: [{fields: [proc.cwd], formatted_fields: {a: '%b'}, source: syscall, text: on %evt.cpu}]"
@@ -76,8 +76,8 @@
 - {values: {aggregator: {config: {receivers: [{name: a, policy_report: {}}]}}}, ClusterRole/falco-falco-aggregator: [wgpolicyk8s.io]}
 - values: {falcosidekick: {enabled: false, config: {slack: {webhookurl: x}}, webui: {enabled: true}}}
   aggregator: ["`falcosidekick.enabled` is false", not url_file, not api_http]
-- values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{secretName: b}]}}}}
-  Ingress/falco: ["{hosts: [a], secretName: b}", "name: falco-proxy"]
+- values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a}], tls: [{hosts: [a]}, {hosts: [b], secretName: b}]}}}}
+  Ingress/falco: ["tls: [{hosts: [a]}, {hosts: [b], secretName: b}]", "name: falco-proxy"]
   aggregator: [api_http]
 - values: {falcosidekick: {webui: {ingress: {enabled: true, hosts: [{host: a, paths: [{path: "/falco(/|$)(.*)"}]}]}}}}
   error: [uses path /falco, a dedicated host]
@@ -146,7 +146,7 @@
 - values: {}
   agent: ["token_file: /etc/tiercel/identity/token"]
   aggregator: ["key_file: /etc/tiercel/certs/agent-ca.key, kubernetes: {audit_service_account: falco/falco-audit, service_account: falco/falco-agent}}"]
-  DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent", "automountServiceAccountToken: false"]
+  DaemonSet/falco-agent: ["audience: tiercel", "mountPath: /etc/tiercel/identity", "serviceAccountName: falco-agent"]
   StatefulSet/falco-aggregator: ["automountServiceAccountToken: true"]
   ClusterRole/falco-falco-aggregator:
     - "rules: [{apiGroups: [authentication.k8s.io], resources: [tokenreviews], verbs: [create]}, {apiGroups: [''], resources: [nodes], verbs: [get, list]}]}"
@@ -198,11 +198,11 @@
 - {values: {image: {repository: falcosecurity/falco}}, release: security, agent: [falco-rules]}
 - {values: {enabled: true, removed: null, global: {a: b}}, release: tiercel, agent: [not pull], aggregator: [stdout]}
 # `rules.files` neither drops `customRules` nor loads them twice.
-- {values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/team]}}}}, agent: ["files: [/team, /etc/tiercel/rules.d]"]}
-- {values: {tty: true, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: []}}}}, agent: ["files: [/etc/tiercel/rules.d]"]}
-- values: {customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/, /team]}}}}
+- {values: {rules: builtin, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/team]}}}}, agent: ["files: [/team, /etc/tiercel/rules.d]"]}
+- {values: {rules: builtin, tty: true, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: []}}}}, agent: ["files: [/etc/tiercel/rules.d]"]}
+- values: {rules: builtin, customRules: {a.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/, /team]}}}}
   agent: ["files: [/etc/tiercel/rules.d/, /team]"]
-- values: {customRules: {a.yaml: "[]", b.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/b.yaml]}}}}
+- values: {rules: builtin, customRules: {a.yaml: "[]", b.yaml: "[]"}, agent: {config: {rules: {files: [/etc/tiercel/rules.d/b.yaml]}}}}
   agent: ["files: [/etc/tiercel/rules.d/b.yaml, /etc/tiercel/rules.d/a.yaml]"]
 # The audit agent shares the agents' rules, but none of their access to the node.
 - values:
@@ -229,6 +229,12 @@
 - values: {agent: {config: {containers: {kubernetes_api: {enabled: false}}}}}
   release: tiercel
   ClusterRole/falco-tiercel-agent: [not pods]
+  DaemonSet/tiercel-agent: ["automountServiceAccountToken: false"]
+# Falco's rules exempt only this release's own API requests, whichever files the values list.
+- values: {namespaceOverride: ids, images: {registry: example.org}, falco: {rules_files: [/etc/falco/falco_rules.yaml]}}
+  agent: ["files: [/etc/tiercel/config/own-pods.yaml]"]
+  ConfigMap/falco-agent: ['k8s.ns.name = \"ids\"', example.org/tiercel-aggregator]
+- {values: {tty: true, agent: {config: {rules: {files: [/team]}}}}, agent: ["files: [/etc/tiercel/config/own-pods.yaml, /team]"]}
 # Agent settings are validated, but may be partial.
 - {values: {agent: {config: {rules: {file: [/team]}}}}, error: [/agent/config/rules, "'file' not allowed"]}
 - {values: {audit: {config: {outputs: {stdout: {format: xml}}}}}, error: [/audit/config/outputs/stdout/format]}

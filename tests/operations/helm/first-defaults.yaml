@@ -43,7 +43,7 @@ ingress:
   className: ""
   host: ""
   annotations: {nginx.ingress.kubernetes.io/backend-protocol: HTTPS}
-  tlsSecretName: ""
+  tls: []
 httpRoute: {enabled: false, parentRefs: [], host: ""}
 certificates: {create: true, trustDomain: tiercel}
 certs: {existingSecret: "", ca: {crt: ""}, server: {crt: "", key: ""}}

@@ -145,6 +145,18 @@ def check_preview(values, objects):
         failures.append(f"{values}: the preview is wrong about the pods or the token: {text}")
 
 
+def check_written_values():
+    """Checks that the preview's values file keeps Falco's rules, whatever the release's name."""
+    with tempfile.TemporaryDirectory() as directory:
+        file = Path(directory, "values.yaml")
+        report, _ = preview({}, "--release=security", f"--write-values={file}")
+        assert yaml.safe_load(file.read_text()) == {"falcoName": "falco", "rules": "both"}
+        assert "pull" in render(file.read_text(), release="security")["agent"]["rules"]
+
+    [architecture] = yaml.safe_load((CHART / "values.yaml").read_text())["images"]["architectures"]
+    assert f"Agents run only on {architecture}" in " ".join(report["changes"])
+
+
 def check_common_values(values):
     """Checks that the conventional Helm values reach every object, and change nothing else."""
     extra = {"apiVersion": "v1", "kind": "ConfigMap", "metadata": {"name": "{{ .Release.Name }}-a"}}
@@ -211,6 +223,7 @@ def check_effects(cases):
                 ) != (key == "error"):
                     failures.append(f"{key}: expected `{text}` in {actual}")
 
+    check_written_values()
     check_common_values(
         cases["native Tiercel values"] | cases["audit logs"] | {"certificates": {"create": True}}
     )

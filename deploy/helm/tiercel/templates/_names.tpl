@@ -24,11 +24,15 @@ metadata:
   labels: {{ include "tiercel.labels" (rest .) }}
 {{- end }}
 
+{{- define "tiercel.repository" -}}
+{{- (last .).Values.global.imageRegistry | default (last .).Values.images.registry | trimSuffix "/" }}/tiercel-{{ first . }}
+{{- end }}
+
 {{/* A component's image. Released charts pin their images by digest. */}}
 {{- define "tiercel.image" -}}
 {{- $images := (last .).Values.images }}
 {{- $digest := get ((last .).Chart.Annotations | default dict | toJson | fromJson) (printf "tiercel/%s-digest" (first .)) -}}
-image: {{ (last .).Values.global.imageRegistry | default $images.registry | trimSuffix "/" }}/tiercel-{{ first . }}:{{ $images.tag | default (list (last .).Chart.AppVersion $digest | compact | join "@") }}
+image: {{ include "tiercel.repository" . }}:{{ $images.tag | default (list (last .).Chart.AppVersion $digest | compact | join "@") }}
 imagePullPolicy: {{ $images.pullPolicy }}
 {{- end }}
 

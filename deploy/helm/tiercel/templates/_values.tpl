@@ -12,7 +12,8 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
     {{- if kindIs "invalid" (index $.Values $key) }}{{ $_ := unset $.Values $key }}{{ include "tiercel.fillDefaults" (list $.Values $defaults) }}{{ end }}
   {{- end }}
   {{- include "tiercel.checkValues" (list $falco (keys $defaults)) }}
-  {{- if not (include "tiercel.replacesFalco" .) }}
+  {{- $falcoName := include "tiercel.defaultFalcoName" . }}
+  {{- if not (or .Values.falcoName $falcoName) }}
     {{- /* A parent chart's `condition` usually refers to `enabled`. */}}
     {{- include "tiercel.rejectValues" (list (omit $falco "enabled") .) }}
     {{- $falco = dict }}
@@ -43,19 +44,29 @@ falco-values.yaml maps some of them to this chart's values. Otherwise, they are 
       {{- else if kindIs "slice" $value }}{{ $_ := set $section $key (concat $current $value | uniq) }}{{ end }}
     {{- end }}
   {{- end }}
-  {{- if and (not .Values.falcoName) (or .Values.falcoValues (contains "falco" .Release.Name)) }}{{ $_ := set .Values "falcoName" "falco" }}{{ end }}
+  {{- $_ := set .Values "falcoName" (.Values.falcoName | default $falcoName) }}
   {{- if eq (toString ((($falco.falcosidekick).webui).redis).storageEnabled) "false" }}
     {{- $_ := mergeOverwrite .Values.aggregator (dict "replicas" 1 "persistence" (dict "enabled" false)) }}
   {{- end }}
 {{- end }}
 {{- end }}
 
-{{/* Non-empty if the release is named after Falco, or sets `falcoName` or a value that is specific to Falco's chart. */}}
-{{- define "tiercel.replacesFalco" -}}
+{{/*
+Non-empty if the release replaces Falco: it already runs a `falco` container, is named after Falco, or sets a value that is specific to
+Falco's chart. Only the container remains as evidence once an upgrade has reset the values.
+*/}}
+{{- define "tiercel.defaultFalcoName" -}}
+{{- $installed := "" }}
+{{- range (lookup "apps/v1" "DaemonSet" (include "tiercel.namespace" .) "").items }}
+  {{- $labels := .spec.template.metadata.labels }}
+  {{- if and (eq (get $labels "app.kubernetes.io/instance") $.Release.Name) (eq (first .spec.template.spec.containers).name "falco") }}
+    {{- $installed = get $labels "app.kubernetes.io/name" }}
+  {{- end }}
+{{- end }}
 {{- $names := list .Release.Name .Values.nameOverride .Values.fullnameOverride .Values.image }}
 {{- $specific := pick .Values "falco" "falcoctl" "falcosidekick" "falcotalon" "falco-talon" "falcoHostnameEnv" "collectors" "driver" "ebpf"
   "fakeEventGenerator" "gvisor" "k8s-metacollector" "kubernetesSupport" "leastPrivileged" "mounts" "podPriorityClassName" "responseActions" "tty" }}
-{{- if or .Values.falcoName $specific (contains "falco" (toJson $names)) }}yes{{ end }}
+{{- if $installed }}{{ $installed }}{{ else if or $specific (contains "falco" (toJson $names)) }}falco{{ end }}
 {{- end }}
 
 {{/* Fails on any value that isn't null, which is how `--set` removes one. Takes (list VALUES ROOT). */}}

@@ -12,6 +12,11 @@
   {{- fail "agent.config.response requires response.enabled, which grants the agents the necessary privileges" }}
 {{- end }}
 {{- $imported := include "tiercel.importedValues" $agent }}
+{{- if $config.rules.pull }}
+  {{- /* The file comes first, so that the user's files can extend its macros. */}}
+  {{- $config = deepCopy $config }}
+  {{- $_ := set $config.rules "files" (prepend $config.rules.files "/etc/tiercel/config/own-pods.yaml") }}
+{{- end }}
 {{- $grpc := dig "outputs" "grpc" dict $config }}
 {{- $readsPods := dig "containers" "kubernetes_api" "enabled" false $config }}
 {{- $readsNode := dig "node" "kubernetes_labels" false $config }}
@@ -26,6 +31,9 @@ kind: ConfigMap
 {{ $metadata }}
 data:
   agent.yaml: | {{- toYaml $config | nindent 4 }}
+  {{- if $config.rules.pull }}
+  own-pods.yaml: | {{- include "tiercel.ownPodRules" . | nindent 4 }}
+  {{- end }}
 ---
 apiVersion: v1
 kind: ServiceAccount
@@ -227,10 +235,26 @@ spec: {{ set (omit . "name") "selector" (include "tiercel.selector" $agent | fro
 {{- end }}
 {{- end }}
 
+{{- /*
+Exempts the API requests of the aggregators and the certificate Job from Falco's rules. It takes permission to create pods in this
+namespace to match. Falco's macro is replaced instead of extended, because it doesn't exist if the pull fails.
+*/}}
+{{- define "tiercel.ownPodRules" -}}
+{{- $repository := include "tiercel.repository" (list "aggregator" .) -}}
+- macro: is_tiercel_api_client
+  condition: >
+    (k8s.ns.name = "{{ include "tiercel.namespace" . }}"
+     and container.image.repository in ("{{ $repository }}", "docker.io/{{ $repository }}")
+     and proc.exepath in (/usr/bin/tiercel-aggregator, /usr/bin/tiercel-certs)
+     and proc.is_installed = true and proc.vpid = 1 and not origin.kind exists)
+- macro: user_known_contact_k8s_api_server_activities
+  condition: (is_tiercel_api_client)
+{{- end }}
+
 {{- define "tiercel.agentConfig" -}}
 {{- $name := include "tiercel.name" . }}
 {{- $falco := (.Values.falcoValues.falco).grpc | default dict }}
-{{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") (or .Values.falcoValues (and .Values.customRules (include "tiercel.replacesFalco" .)))) -}}
+{{- $pullsRules := or (has .Values.rules (list "both" "falco")) (and (eq .Values.rules "auto") .Values.falcoName) -}}
 {{- if or .Values.clusterName .Values.ruleBundles.publicKeys }}
 node:
   kubernetes_labels: {{ not (empty .Values.ruleBundles.publicKeys) }}
@@ -238,10 +262,8 @@ node:
   cluster: {{ quote . }}
   {{- end }}
 {{- end }}
-{{- if not .Values.falcoName }}
-# Only the pod spec tells probes from exec sessions. Replacing Falco doesn't grant access to it unless the values ask for that.
+# Only the pod spec tells probes from exec sessions.
 containers: {kubernetes_api: {enabled: true}}
-{{- end }}
 rules:
   public_keys: {{ toJson .Values.ruleBundles.publicKeys }}
   builtin: {{ ne .Values.rules "falco" }}

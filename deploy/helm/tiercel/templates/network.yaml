@@ -111,8 +111,8 @@ spec:
   {{- with .className }}
   ingressClassName: {{ . }}
   {{- end }}
-  {{- with .tlsSecretName }}
-  tls: [{hosts: {{ list $.Values.ingress.host | compact | toJson }}, secretName: {{ . }}}]
+  {{- with .tls }}
+  tls: {{ toJson . }}
   {{- end }}
   rules:
     - http: {paths: [{path: /, pathType: Prefix, backend: {service: {name: {{ $name }}-proxy, port: {name: http}}}}]}
