@@ -372,8 +372,10 @@ impl Agents {
         match self.by_name.get_mut(&name) {
             Some(agent) if agent.is_expected => agent.is_ephemeral &= is_ephemeral,
             None if is_full => self.limit_exceeded_count += 1,
-            Some(_) | None => {
+            previous => {
                 let agent = Agent {
+                    // Connecting must still resolve the incident.
+                    absence: previous.and_then(|agent| agent.absence),
                     is_ephemeral,
                     is_kubernetes_node,
                     ..Agent::new(AgentState::Pending, now, AgentReport::default())
