@@ -331,10 +331,10 @@ fn notifications_from_previous_cluster_are_possible_duplicates() {
 fn cluster_on_hold_keeps_its_notifications_until_it_is_resumed() {
     let mut state = State::default();
     state.set_on_hold(true);
-    run_line(&mut state, "0s direct a->chat", &mut String::new());
+    run_line(&mut state, "0s direct a->hook", &mut String::new());
     let at = state.now();
 
-    assert_eq!(state.due(&"chat".into(), at, usize::MAX), []);
+    assert_eq!(state.due(&"hook".into(), at, usize::MAX), []);
     let claim = state.apply(command(at, "claim", &["1"]));
     assert_eq!(claim.reply, Reply::Claimed(Vec::new()));
 
@@ -343,7 +343,7 @@ fn cluster_on_hold_keeps_its_notifications_until_it_is_resumed() {
         author: ada(),
         action: UserAction::ResumeCluster,
     });
-    assert_eq!(deliver_due(&mut state, "chat", None).len(), 1);
+    assert_eq!(deliver_due(&mut state, "hook", None).len(), 1);
 }
 
 #[test]
