@@ -18,4 +18,4 @@ jq --arg sources "$root" --arg rules "$rules" '
   | .mounts += ([$sources, $rules, "/tmp"] | map({source: ., destination: ., type: "bind", options: ["bind"]}))
   | .mounts += ($ENV.MORE_MOUNTS // "" | split(" ") | map({source: ., destination: "/host\(.)", type: "bind", options: ["bind", "ro"]}))
 ' --args -- "$@" <"$AGENT_CONTAINER" >"$bundle/config.json"
-exec nsenter --mount --target "$CONTAINERD_PID" runc run --bundle "$bundle" "${bundle##*/}"
+exec runc run --bundle "$bundle" "${bundle##*/}"

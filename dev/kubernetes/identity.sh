@@ -1,7 +1,6 @@
 # Tests how agents prove their node identity. Sourced by test.sh.
 #
-# The cluster has only one real node. The others are just API objects, and their agents run in the
-# `stand-in` pod.
+# node-3 and node-4 are just API objects, and their agents run in the `stand-in` pod.
 
 in_stand_in() { kubectl -n "$namespace" exec stand-in -- sh -ec "$1"; }
 
@@ -75,44 +74,44 @@ has_critical_incidents() {
 test_impersonation() {
   step 'issue certificates only to agent pods, and only for their own node name'
   local real_node_token reason="does not belong to an agent pod on node"
-  real_node_token=$(kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
+  real_node_token=$(kubectl -n "$namespace" exec "$(agent_pod node-1)" -- \
     sh -c 'cat /etc/tiercel/identity/token')
 
-  token=$real_node_token expect_failure "$reason node-2" join_as node-2
-  token=$(agent_token node-2) expect_failure "$reason node-1" join_as node-1
-  token=$(agent_token node-2) expect_failure "$reason node-2.x" join_as node-2.x
-  token=$(pod_token unrelated-node-2 default tiercel) expect_failure "$reason node-2" join_as node-2
-  token=$(pod_token agent-node-2 tiercel-agent https://kubernetes.default.svc) \
-    expect_failure "$reason node-2" join_as node-2
-  token=$(agent_token node-2) join_as node-2
+  token=$real_node_token expect_failure "$reason node-3" join_as node-3
+  token=$(agent_token node-3) expect_failure "$reason node-1" join_as node-1
+  token=$(agent_token node-3) expect_failure "$reason node-3.x" join_as node-3.x
+  token=$(pod_token unrelated-node-3 default tiercel) expect_failure "$reason node-3" join_as node-3
+  token=$(pod_token agent-node-3 tiercel-agent https://kubernetes.default.svc) \
+    expect_failure "$reason node-3" join_as node-3
+  token=$(agent_token node-3) join_as node-3
 }
 
 test_removed_node() {
   step 'page when an agent is killed, and close the incident when its node is removed'
-  start_agent node-2
+  start_agent node-3
   kill_agent
-  expect has_critical_incidents node-2 1
+  expect has_critical_incidents node-3 1
 
-  delete_node node-2
-  expect has_critical_incidents node-2 0
+  delete_node node-3
+  expect has_critical_incidents node-3 0
 }
 
 test_revoked_node() {
   step 'reject a revoked node, even with a new token, until it is reprovisioned'
-  token=$(agent_token node-3) join_as node-3
-  start_agent node-3
+  token=$(agent_token node-4) join_as node-4
+  start_agent node-4
 
   # The running agent automatically tries to rejoin.
-  compromised=node-3 run_docs chart 'revoke agent'
+  compromised=node-4 run_docs chart 'revoke agent'
   expect in_stand_in "grep 'node may predate the revocation' /tmp/log"
-  expect is_disconnected node-3
+  expect is_disconnected node-4
   kill_agent
-  token=$(agent_token node-3) expect_failure 'agent node-3 was revoked' join_as node-3
+  token=$(agent_token node-4) expect_failure 'agent node-4 was revoked' join_as node-4
 
-  delete_node node-3
-  create_node node-3
-  token=$(agent_token node-3) expect join_as node-3
-  delete_node node-3
+  delete_node node-4
+  create_node node-4
+  token=$(agent_token node-4) expect join_as node-4
+  delete_node node-4
 }
 
 test_identity() {
@@ -123,8 +122,8 @@ test_identity() {
   start_shell_pod "$namespace" stand-in
   kubectl -n "$namespace" get secret tiercel-agent -o 'jsonpath={.data.ca\.crt}' | base64 -d |
     write_to_stand_in /tmp/ca.crt
-  create_node node-2
   create_node node-3
+  create_node node-4
 
   test_impersonation
   test_removed_node

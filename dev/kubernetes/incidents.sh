@@ -9,7 +9,7 @@ readonly checkout_image=localhost/checkout:1.4 checkout_probe='cat /www/index.ht
 # Builds a web server whose CGI program runs the request body. The image uses this machine's shell
 # and utilities, because the BusyBox shell runs many commands without an exec.
 build_checkout_image() {
-  local applet
+  local applet node
   copy_programs image chmod echo id ls setsid
   ln -s usr/bin image/bin
   mkdir -p image/www/cgi-bin
@@ -22,10 +22,12 @@ build_checkout_image() {
   printf '#!/bin/sh\necho\nread -r body\nsh -c "$body"\n' | install /dev/stdin image/www/cgi-bin/order
   import_image image $checkout_image
   # Kubernetes reports a digest only for an image that has this second name, which a pull creates.
-  ctr -n k8s.io images tag --force $checkout_image "${checkout_image%:*}@$(checkout_digest)"
+  for node in "${nodes[@]}"; do
+    on_node "$node" ctr -n k8s.io images tag --force $checkout_image "${checkout_image%:*}@$(checkout_digest)"
+  done
 }
 
-checkout_digest() { ctr -n k8s.io images list "name==$checkout_image" | grep -o 'sha256:\w*'; }
+checkout_digest() { on_node node-1 ctr -n k8s.io images list "name==$checkout_image" | grep -o 'sha256:\w*'; }
 
 deploy_checkout() { # deploy_checkout NAMESPACE REPLICAS
   kubectl create namespace "$1"
@@ -131,12 +133,11 @@ attributions_are() {
 
 has_recorded() { load_incidents && grep -F "\"command\": \"$1\"" incidents.json; }
 is_in_queue() { ctl incidents queue --output json | grep -F "$1" | grep -F "$2"; }
-pod_runs() { pgrep --ns "$(pod_pid "$1")" --nslist pid --full --exact "$2"; } # pod_runs POD COMMAND
 
-pod_pid() {
-  local id
-  id=$(kubectl -n store get pod "$1" -o 'jsonpath={.status.containerStatuses[0].containerID}')
-  ctr -n k8s.io tasks list | awk -v id="${id##*/}" '$1 == id { print $2 }'
+pod_runs() { # pod_runs POD COMMAND
+  local server
+  server=$(container_pids "$(container_id store "pod/$1")" httpd | sed -n 1p)
+  pgrep --ns "$server" --nslist pid --full --exact "$2"
 }
 
 test_attribution() {
@@ -152,7 +153,7 @@ test_attribution() {
   echo "/bin/echo ran-by mallory $attacked web; exit" | script --quiet --return /dev/null \
     --command "kubectl --kubeconfig mallory.conf -n store exec -it $attacked -- sh"
   exploit "$attacked" "$(marked_script intruder "$attacked" web); id; $checkout_probe; \
-    wget -qO /tmp/kw http://$node/kw; chmod +x /tmp/kw; setsid /tmp/kw 3000 >/dev/null 2>&1 &"
+    wget -qO /tmp/kw http://$control_plane/kw; chmod +x /tmp/kw; setsid /tmp/kw 3000 >/dev/null 2>&1 &"
   kubectl -n billing exec deployment/checkout -- cat /etc/shadow
   expect has_recorded 'kw 3000'
   expect attributions_are "intruder $attacked web: workload" "mallory $healthy debugger: exec" \
@@ -198,7 +199,7 @@ test_pod_response() {
   attack=$(incident_of intruder "$attacked" web)
   link=$(ctl user reset-password admin --output json | jq --raw-output .link)
   is_serving "$attacked"
-  LINK=$link on_node node "$root/dev/kubernetes/isolate-pod.mjs" \
+  LINK=$link in_cluster node "$root/dev/kubernetes/isolate-pod.mjs" \
     "https://$(service_address tiercel):2802" "$attack" "store/$attacked"
   ! is_serving "$attacked" || exit 1
   is_serving "$healthy"
@@ -256,7 +257,7 @@ set_up_store() {
     --set agent.config.response.mode=enforce \
     --set "agent.config.response.actions=$actions" --set "agent.config.response.manual=$actions" \
     --values <(echo "aggregator: {config: {route: {receiver: chat},
-      receivers: [{name: chat, slack: {url: 'http://$node/slack'}}]}}")
+      receivers: [{name: chat, slack: {url: 'http://$control_plane/slack'}}]}}")
   build_checkout_image
   deploy_checkout store 2
   deploy_checkout billing 1

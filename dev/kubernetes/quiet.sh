@@ -29,7 +29,7 @@ spec:
         "--listen-client-urls=http://127.0.0.1:12379", "--advertise-client-urls=http://127.0.0.1:12379"]
       readinessProbe: {httpGet: {host: 127.0.0.1, port: 12379, path: /health}, timeoutSeconds: 10}
 END
-  mv etcd.yaml "$(dirname "$KUBECONFIG")/manifests"
+  mv etcd.yaml "$(dirname "$KUBECONFIG")/node-1/manifests"
   expect kubectl -n kube-system wait pods --selector "revision=$1" --for condition=Ready --timeout 1s
 }
 
@@ -61,8 +61,7 @@ run_ordinary_round() { # run_ordinary_round NUMBER
 warnings_are() {
   ship_audit_log || return
   ctl alerts list --priority warning --limit 1000 --output json >warnings.json || return
-  jq --raw-output --arg unavailable "$unavailable_check" '.rule as $rule | .output_fields
-    | select(."component.checks" != [$unavailable])
+  jq --raw-output '.rule as $rule | .output_fields
     | "\($rule): \(."ka.user.name" // ."origin.kind" // "workload") \(."ka.target.namespace" // ."k8s.ns.name")"
   ' warnings.json | sort | diff <(printf '%s\n' "$@" | sort) - || ! jq --raw-output .output warnings.json
 }
@@ -84,11 +83,7 @@ END
 }
 
 test_quiet() {
-  local namespace=tiercel-quiet round=0 deadline expected unavailable_check=
-  if [ ! -e /proc/1/root/ ]; then
-    skip "this machine hides init's root directory even from root, so name_service may be degraded"
-    unavailable_check=name_service
-  fi
+  local namespace=tiercel-quiet round=0 deadline expected
 
   step 'report only the installation of the two privileged DaemonSets'
   build_quiet_images
@@ -115,10 +110,10 @@ test_quiet() {
   kubectl -n kube-system exec daemonset/node-driver -c driver -- mount --bind /tmp /tmp
   deploy_impostor
   expect warnings_are "${expected[@]}" "Privileged workload deployed: deployer quiet" \
-    'File system mounted in a container: '{'exec kube-system','workload quiet'}
+    'File system mounted in a container: '{'exec kube-system','workload quiet'{,}}
   expect open_incident_of_user deployer
 
-  rm "$(dirname "$KUBECONFIG")/manifests/etcd.yaml"
+  rm "$(dirname "$KUBECONFIG")/node-1/manifests/etcd.yaml"
   kubectl delete --wait=false -f "$root/dev/kubernetes/quiet.yaml"
   kubectl delete --wait=false namespace quiet
   uninstall

@@ -15,10 +15,10 @@ is_growing() { # is_growing POD FILE
 
 is_stalled() { sleep 2 && ! is_growing "$@"; }
 
-# start_victim POD SCRIPT: starts a pod in the $victims namespace
+# start_victim POD NODE SCRIPT: starts a pod in the $victims namespace
 start_victim() {
-  kubectl -n "$victims" run "$1" --image "$(agent_image)" --restart Never --command -- \
-    sh -c "$2" name-of-pod "$1"
+  kubectl -n "$victims" run "$1" --image "$(agent_image)" --restart Never "$(placed_on "$2")" \
+    --command -- sh -c "$3" name-of-pod "$1"
   kubectl -n "$victims" wait --for condition=Ready "pod/$1" --timeout 3m
 }
 
@@ -32,16 +32,11 @@ respond() {
   ctl incidents respond "$incident" "$1" --target container --reason 'a test'
 }
 
-# Kills the named processes in the agent pod, which shares the node's PID namespace.
+# Kills the named processes in the agent pod on the `shop` pod's node.
 kill_in_agent() { # kill_in_agent NAME...
-  local container_id name
-  container_id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
-    -o 'jsonpath={..containerStatuses[0].containerID}')
-  for name in "$@"; do
-    for pid in $(pgrep --exact "$name"); do
-      if grep -q "${container_id##*/}" "/proc/$pid/cgroup"; then echo "$pid"; fi
-    done
-  done | xargs kill -KILL
+  local id name
+  id=$(container_id "$namespace" "$(agent_pod node-1)")
+  for name in "$@"; do container_pids "$id" "$name"; done | xargs kill -KILL
 }
 
 test_response() {
@@ -55,9 +50,9 @@ test_response() {
   kubectl create namespace "$victims"
   expect kubectl -n "$victims" get serviceaccount default
 
-  start_victim peer "sleep 999 | nc -l -p 7 >/tmp/received & $tick >/tmp/runs; true"
+  start_victim peer node-2 "sleep 999 | nc -l -p 7 >/tmp/received & $tick >/tmp/runs; true"
   address=$(kubectl -n "$victims" get pod peer -o 'jsonpath={.status.podIP}')
-  start_victim shop "$tick | nc $address 7 & echo >/etc/shadow; cat /etc/shadow; $tick >/tmp/runs; true"
+  start_victim shop node-1 "$tick | nc $address 7 & echo >/etc/shadow; cat /etc/shadow; $tick >/tmp/runs; true"
   expect is_growing peer received
   expect victim_incident
   incident=$(victim_incident)

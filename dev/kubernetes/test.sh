@@ -3,27 +3,38 @@
 # `helm install`.
 #
 # If KUBECONFIG is set, runs in that cluster's tiercel-test namespace and deletes the namespace
-# afterward. Otherwise, starts a local cluster with the images from `make packages`, and also runs
-# the tests that need node access and the suites sourced below.
+# afterward. Otherwise, starts a local two-node cluster with the images from `make packages`, and
+# also runs the tests that need node access and the suites sourced below.
 #
-# For the local cluster, TESTS selects any of `tutorial chart gitops identity members response incidents
-# falco`, or `release` to test the output of `make release`. IPV6=1 makes the cluster IPv6-only,
-# which the `incidents` and `falco` suites don't support.
+# For the local cluster, TESTS selects any of `tutorial chart coverage gitops identity members
+# response incidents falco`, or `release` to test the output of `make release`. IPV6=1 makes the
+# cluster IPv6-only, which the `incidents` and `falco` suites don't support.
 #
 # TESTS=quiet runs ordinary workloads for MINUTES (30 by default) and fails on any warning.
+# TESTS=saturation overloads the CPUs for MINUTES (20 by default) and fails on any unhealthy component.
 set -euo pipefail
 root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
+source "$root/dev/kubernetes/coverage.sh"
 source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/gitops.sh"
 source "$root/dev/kubernetes/identity.sh"
 source "$root/dev/kubernetes/incidents.sh"
 source "$root/dev/kubernetes/quiet.sh"
 source "$root/dev/kubernetes/response.sh"
+source "$root/dev/kubernetes/saturation.sh"
 source "$root/dev/kubernetes/tutorial.sh"
 install_arguments=("$@")
 namespace=tiercel-test
+readonly nodes=(node-1 node-2) control_plane=10.213.0.2
+
+on_node() { "$root/dev/kubernetes/cluster.sh" exec "$@"; } # on_node NODE COMMAND...
+
+# These run in the control plane's network, which can reach all pods and Services.
+in_cluster() { nsenter --net="$CLUSTER_NETWORK" "$@"; }
+fetch() { in_cluster curl --silent --fail --insecure --noproxy '*' "$@"; }
+serve() { nsenter --net="$CLUSTER_NETWORK" "$@" >"$1.log" 2>&1 & }
 
 helm() {
   if [ "$1" = install ] || [ "$1" = template ] || [ "$1 $2" = "upgrade falco" ]; then
@@ -68,6 +79,23 @@ is_notified() {
     grep "Sensitive file read.*k8s_pod_name=$1"
 }
 
+agent_pod() { # agent_pod NODE
+  kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
+    --field-selector "spec.nodeName=$1" -o name
+}
+
+container_id() { # container_id NAMESPACE pod/NAME
+  kubectl -n "$1" get "$2" -o 'jsonpath={.status.containerStatuses[0].containerID}' | sed 's|.*/||'
+}
+
+# container_pids ID NAME: prints this machine's PIDs for a container's processes with that name
+container_pids() {
+  local pid
+  for pid in $(pgrep --exact "$2"); do
+    if grep -qs "$1" "/proc/$pid/cgroup"; then echo "$pid"; fi
+  done
+}
+
 agent_image() {
   kubectl -n "$namespace" get daemonsets --selector app.kubernetes.io/component=agent \
     -o 'jsonpath={.items[0].spec.template.spec.containers[0].image}'
@@ -86,8 +114,9 @@ copy_programs() {
 }
 
 import_image() { # import_image DIRECTORY NAME
+  local node
   tar -C "$1" -c . | podman import -q --change 'ENV PATH=/usr/bin' - "$2"
-  podman save -q "$2" | ctr -n k8s.io images import -
+  for node in "${nodes[@]}"; do podman save -q "$2" | on_node "$node" ctr -n k8s.io images import -; done
   podman rmi "$2"
 }
 
@@ -99,9 +128,12 @@ start_shell_pod() {
   kubectl -n "$1" wait --for condition=Ready "pod/$2" --timeout 3m
 }
 
-# trigger_alert POD: reads /etc/shadow in a new pod and waits for the notification
+# Prints the `kubectl run` option that selects a node.
+placed_on() { echo "--overrides={\"spec\": {\"nodeName\": \"$1\"}}"; }
+
+# trigger_alert POD [OPTION...]: reads /etc/shadow in a new pod and waits for the notification
 trigger_alert() {
-  kubectl -n "$namespace" run "$1" --image "$(agent_image)" --restart Never --command -- \
+  kubectl -n "$namespace" run "$1" --image "$(agent_image)" --restart Never "${@:2}" --command -- \
     sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
   expect is_notified "$1"
 }
@@ -115,6 +147,15 @@ test_installation() {
   kubectl -n "$namespace" rollout status statefulset/tiercel-aggregator --timeout 10m
   trigger_alert second
   run_docs kubernetes 'alerts list'
+}
+
+test_nodes() {
+  step "report each pod's alert once, from the pod's own node"
+  local node
+  for node in "${nodes[@]}"; do trigger_alert "on-$node" "$(placed_on "$node")"; done
+  ctl alerts list --rule 'Sensitive file read*' --output json |
+    jq --raw-output '"\(.output_fields."k8s.pod.name") \(.hostname)"' | grep ^on- | sort |
+    diff - <(printf '%s\n' 'on-node-1 node-1' 'on-node-2 node-2')
 }
 
 has_owner() { ctl alerts list --output json | grep "\"k8smeta.workload.name\": *\"$1\""; }
@@ -150,11 +191,14 @@ mainframe linux s390x ec2
 fargate linux amd64 fargate
 tainted linux amd64 ec2
 END
-  expect agents_are_scheduled_on 'node-1 tainted'
+  expect agents_are_scheduled_on 'node-1 node-2 tainted'
   [ "$(kubectl -n "$namespace" get daemonset tiercel-agent \
-    -o 'jsonpath={.status.desiredNumberScheduled}')" = 2 ]
+    -o 'jsonpath={.status.desiredNumberScheduled}')" = 3 ]
   kubectl delete nodes --selector test=nodes
-  expect agents_are_scheduled_on node-1
+  # Deleting a node doesn't wake the DaemonSet controller, so the pod that waits for it would stay.
+  kubectl -n "$namespace" delete pods --selector app.kubernetes.io/component=agent \
+    --field-selector status.phase=Pending
+  expect agents_are_scheduled_on 'node-1 node-2'
 }
 
 test_maintenance() {
@@ -332,11 +376,11 @@ test_release() {
   local -x REGISTRY=127.0.0.1:5000/tiercel COSIGN_KEY=$PWD/cosign.key COSIGN_PASSWORD= \
     PATH=$root/.tools/release/bin:$PATH
   local published
-  cosign() { on_node cosign "$@"; }
-  helm() { on_node helm "$@" $([ "$1" != pull ] || echo --plain-http); }
+  cosign() { in_cluster cosign "$@"; }
+  helm() { in_cluster helm "$@" $([ "$1" != pull ] || echo --plain-http); }
   start_registry
   cosign generate-key-pair
-  published=$(on_node "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
+  published=$(in_cluster "$root/deploy/packages/publish.sh" --plain-http "$REGISTRY")
   run_doc_blocks "$root/docs/tasks/releases.md" test-release 'cosign verify --key'
   helm install tiercel tiercel@*.tgz -n "$namespace" --create-namespace \
     --set "images.registry=$REGISTRY" --wait "${install_arguments[@]}"
@@ -353,15 +397,26 @@ check_sys_admin_is_dropped() { # check_sys_admin_is_dropped PID
   for child in $(pgrep --parent "$1"); do check_sys_admin_is_dropped "$child"; done
 }
 
+# copy_container NODE ID: copies a container's image and volumes from the node, and prints an OCI
+# configuration that runs the copy on this machine
+copy_container() {
+  local bundle=/run/containerd/io.containerd.runtime.v2.task/k8s.io/$2 config volumes
+  local is_on_node='startswith("/var/lib/") or startswith("/run/containerd/")'
+  config=$(on_node "$1" cat "$bundle/config.json")
+  volumes=$(jq --raw-output ".mounts[].source | select($is_on_node)" <<<"$config")
+  mkdir "$1"
+  on_node "$1" cp --archive --parents "$bundle/rootfs" $volumes "$PWD/$1"
+  jq --arg copy "$PWD/$1" --arg rootfs "$bundle/rootfs" \
+    ".root.path = \$copy + \$rootfs | (.mounts[].source | select($is_on_node)) |= \$copy + ." <<<"$config"
+}
+
 test_privileges() {
   step 'detect attacks with pod capabilities and seccomp restrictions applied'
-  local id bundle
-  id=$(kubectl -n "$namespace" get pods --selector app.kubernetes.io/component=agent \
-    -o 'jsonpath={..containerStatuses[0].containerID}')
-  bundle=$(dirname "$KUBECONFIG")/containerd-state/io.containerd.runtime.v2.task/k8s.io/${id##*/}
-  jq --arg path "$bundle/rootfs" '.root.path = $path' "$bundle/config.json" >container.json
+  local id
+  id=$(container_id "$namespace" "$(agent_pod node-1)")
+  copy_container node-1 "$id" >container.json
   jq --exit-status '.linux.seccomp.defaultAction == "SCMP_ACT_ERRNO"' container.json
-  check_sys_admin_is_dropped "$(<"$bundle/init.pid")"
+  check_sys_admin_is_dropped "$(container_pids "$id" tiercel-agent)"
   kubectl -n "$namespace" exec daemonset/tiercel-agent -- \
     sh -c 'wget -qO- http://127.0.0.1:8765/metrics' |
     grep -x 'tiercel_agent_seccomp_active 1'
@@ -400,7 +455,7 @@ in_existing_cluster() {
 }
 
 in_new_cluster() {
-  local environment capabilities
+  local environment capabilities node
   [ -e "$root/target/packages/SHA256SUMS" ] || {
     echo "no images; run 'make packages'" >&2
     exit 1
@@ -408,19 +463,21 @@ in_new_cluster() {
   trap '[ $? = 0 ] || show_pods; kill $(jobs -p) 2>/dev/null || true; "$root/dev/kubernetes/cluster.sh" stop; rm -rf "$tmp_dir"' EXIT
   environment=$("$root/dev/kubernetes/cluster.sh" start)
   source "$environment"
-  # Limit capture to the pods, excluding the rest of this machine.
-  install_arguments+=(--set "agent.config.capture.scope.process_tree=$CONTAINERD_PID")
   if ! can_grant_sys_resource; then
     capabilities=$(sed -n 's/^ *add: \[\(.*\), SYS_RESOURCE\]$/\1/p' "$root/deploy/helm/tiercel/values.yaml")
     install_arguments+=(--set "agent.securityContext.capabilities.add={${capabilities// /}}")
   fi
-  (cd "$root/target/packages" && run_docs air-gapped)
-  for test in ${TESTS:-tutorial chart gitops identity members response incidents falco}; do "test_$test"; done
+  for node in "${nodes[@]}"; do (
+    ctr() { on_node "$node" ctr "$@"; }
+    cd "$root/target/packages" && run_docs air-gapped
+  ); done
+  for test in ${TESTS:-tutorial chart coverage gitops identity members response incidents falco}; do "test_$test"; done
 }
 
 test_chart() {
   kubectl create namespace "$namespace"
   test_installation
+  test_nodes
   test_scheduling
   test_owners
   test_lost_volume

@@ -6,24 +6,18 @@ readonly expected_rules='Shell in the shop|Tiercel internal: (rules changed|rece
 is_chat_healthy() { kubectl -n "$namespace" exec "$1" -- tiercelctl receiver list | grep '^chat .* ok '; }
 is_in_chat() { grep -F '"receiver": "slack"' received.jsonl | grep -F "$1"; }
 
-# The node is the local machine. If even root can't access /proc/1/root, the agent can't query the
-# host's name service and correctly reports the `name_service` check as unhealthy.
-ignored_check=none
-[ -r /proc/1/root/ ] || ignored_check=name_service
-
-is_agent_healthy() {
-  ctl agents list --output json | jq --exit-status --slurp --arg ignored $ignored_check \
-    'length == 1 and all(.state == "connected"
-      and all(.components[]; .state == "ok" or (.reason | test("^\($ignored): [^;]*$"))))'
+are_agents_healthy() {
+  ctl agents list --output json | jq --exit-status --slurp \
+    'length == 2 and all(.state == "connected" and all(.components[]; .state == "ok"))'
 }
 
 check_quiet() {
-  expect is_agent_healthy
+  expect are_agents_healthy
   expect ctl cluster doctor
   ctl alerts list --output json --limit 1000 | jq --raw-output '"\(.rule): \(.output)"' >alerts
-  grep -q 'Shell in the shop' alerts
+  grep -q '^Shell in the shop:' alerts
   [ "$(grep -c '^Tiercel internal: receiver removed' alerts)" = 1 ]
-  ! grep -vE "^($expected_rules):|Agent node-1, metadata: [^;]*: $ignored_check: [^;]*\$" alerts || {
+  ! grep -vE "^($expected_rules):" alerts || {
     echo 'found unexpected alerts (listed above)' >&2
     exit 1
   }
@@ -39,7 +33,7 @@ test_tutorial() {
   run_docs kubernetes 'get pods'
   run_docs kubernetes 'reset-password' | sed 's/#link=.*/#link=SECRET/'
 
-  echo "http://$node/slack" >slack-url
+  echo "http://$control_plane/slack" >slack-url
   run_docs kubernetes 'customRules:'
   run_docs kubernetes 'reset-then-reuse-values'
   expect list_contains rules 'Shell in the shop'
@@ -51,7 +45,8 @@ test_tutorial() {
   run_docs kubernetes 'create namespace shop'
   expect kubectl -n shop get serviceaccount default
   run_docs kubernetes 'run intruder' "s|--image=busybox|--image=$(agent_image)|"
-  expect is_in_chat 'Shell in the shop'
+  # The `rules changed` alert names the rule too, but not the pod.
+  expect is_in_chat intruder
   run_docs kubernetes 'alerts list'
   check_quiet
 
