@@ -3,7 +3,8 @@
 readonly never_connected='Tiercel internal: agent never connected'
 readonly offline_after_seconds=45
 
-expect_never_connected() { wait_until $((5 * offline_after_seconds)) after_delay has_never_connected "$1"; }
+# Finding a node takes up to one `offline_after`, and its agent then has five to connect.
+expect_never_connected() { wait_until $((7 * offline_after_seconds)) after_delay has_never_connected "$1"; }
 
 has_never_connected() { # has_never_connected NODE
   ctl alerts list --rule "$never_connected" --output json |

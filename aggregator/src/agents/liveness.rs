@@ -464,7 +464,11 @@ mod tests {
                     AgentChange::Stopped(_) => "stopped",
                     AgentChange::Missed { .. } => "missed",
                     AgentChange::Rejected(_) => "rejected",
-                    other => panic!("unexpected change {other:?}"),
+                    AgentChange::StillOverdue
+                    | AgentChange::NodeListed
+                    | AgentChange::NodeRemoved => {
+                        panic!("only the monitor proposes {:?}", update.change)
+                    }
                 };
                 let rule_suffix = update
                     .alert

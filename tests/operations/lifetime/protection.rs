@@ -14,8 +14,8 @@ use tiercel_tests::harness::{Network, Scratch, skip, wait_for_success};
 
 use super::site::Site;
 
-/// A little more than the longest deadline that these tests wait for.
-const DEADLINE: Duration = Duration::from_secs(6 * 45);
+/// Covers listing the nodes, five times `offline_after`, and batching the notifications.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// A Kubernetes API server that serves only Node objects, one per page.
 #[derive(Clone, Default)]
@@ -135,13 +135,19 @@ const LOSSES: [(&str, Loss); 11] = [
     }),
 ];
 
-/// Returns the hosts for which the receiver got a warning or worse from the cluster.
+/// Returns the hosts that the cluster has named in a notification above `Notice`.
 fn reported_hosts(site: &Site) -> BTreeSet<String> {
     let deliveries = site.receiver.deliveries();
-    let bodies = deliveries.iter().map(|delivery| &delivery.body);
-    bodies
-        .filter(|body| body["output_fields"]["component.state"] == "failed")
-        .filter_map(|body| Some(body["hostname"].as_str()?.to_owned()))
+    let text: String = deliveries
+        .iter()
+        .map(|delivery| &delivery.body)
+        .filter(|body| body["tiercel"]["sender"]["kind"] != "agent" && body["priority"] != "Notice")
+        .map(Value::to_string)
+        .collect();
+
+    text.split(|character: char| !character.is_ascii_lowercase() && character != '-')
+        .filter(|word| word.starts_with("plain-") || word.starts_with("silenced-"))
+        .map(str::to_owned)
         .collect()
 }
 
@@ -163,7 +169,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     let silence = site.run("tiercelctl silence add 'hostname =~ silenced-.*' --duration 1h --comment test --force -o json | jq -r .id");
     let mut hosts = Vec::new();
     for (name, loss) in LOSSES {
-        for host in [name.to_owned(), format!("silenced-{name}")] {
+        for host in [format!("plain-{name}"), format!("silenced-{name}")] {
             site.add_agent(&host);
             hosts.push((site.machine(&host).config.clone(), host, loss));
         }
@@ -171,7 +177,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     site.add_agent("healthy");
     site.run_until("tiercelctl cluster doctor || true", "23 of 23 hosts");
 
-    let node_names = ["agentless-node", "silenced-agentless-node"];
+    let node_names = ["plain-agentless-node", "silenced-agentless-node"];
     for name in node_names {
         nodes.set(name, &json!({"kubernetes.io/os": "linux"}));
     }
@@ -187,7 +193,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
             ensure!(reported == *expected, "got {reported:?}");
             Ok(())
         };
-        wait_for_success("the notifications", DEADLINE + DEADLINE / 2, has_reports).unwrap();
+        wait_for_success("the notifications", REPORT_TIMEOUT, has_reports).unwrap();
     };
 
     let mut unsilenced = lost.clone();

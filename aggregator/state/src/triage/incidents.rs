@@ -339,9 +339,10 @@ impl Incidents {
     pub(crate) fn sweep(&mut self, now: UnixMillis) -> Vec<AlertId> {
         self.overflows.retain(|_, at| now.since_ms(*at) < HOUR_MS);
 
-        let is_over = |incident: &Incident| match incident.origin.kind {
-            OriginKind::Component => incident.ends_at <= now && !incident.has_recently_ended(now),
-            _ => incident.ends_at <= now,
+        let is_over = |incident: &Incident| {
+            let lingers =
+                incident.origin.kind == OriginKind::Component && incident.has_recently_ended(now);
+            incident.ends_at <= now && !lingers
         };
         let ended_origins: Vec<OriginKey> = self
             .latest_by_origin
