@@ -166,7 +166,9 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     };
 
     // Each loss hits one host that is silenced and one that isn't.
-    let silence = site.run("tiercelctl silence add 'hostname =~ silenced-.*' --duration 1h --comment test --force -o json | jq -r .id");
+    site.run(
+        "tiercelctl silence add 'hostname =~ silenced-.*' --duration 1h --comment x > silence",
+    );
     let mut hosts = Vec::new();
     for (name, loss) in LOSSES {
         for host in [format!("plain-{name}"), format!("silenced-{name}")] {
@@ -203,7 +205,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     site.run_until("tiercelctl cluster doctor || true", "1 of 25 hosts");
     assert_eq!(reported_hosts(&site), unsilenced);
 
-    site.run(&format!("tiercelctl silence expire {}", silence.trim()));
+    site.run("tiercelctl silence expire $(< silence)");
     expect_reports(&site, &lost);
 
     node_names.into_iter().for_each(|name| nodes.delete(name));

@@ -22,17 +22,12 @@ export type AgentState = (typeof STATES)[number][0];
 /** Returns the most urgent state that applies. Agents not running `fleetVersion` are outdated. */
 export function agentState(agent: Agent, fleetVersion: string): AgentState {
   if (agent.state !== "connected") return agent.state;
-  if (hasFailedComponent(agent)) return "failed";
+  if (agent.components.some(({ state }) => state === "failed")) return "failed";
   if (agent.components.some(({ state }) => state === "degraded")) return "degraded";
   if (agent.dropped > 0) return "dropping";
   if (agent.missing_hooks.length > 0) return "missing-hook";
   if (agent.differences.length > 0) return "different";
   return agent.version === fleetVersion ? "healthy" : "outdated";
-}
-
-/** Ignores the `capture` component, because missing hooks are reported as a separate state. */
-function hasFailedComponent(agent: Agent): boolean {
-  return agent.components.some(({ name, state }) => state === "failed" && name !== "capture");
 }
 
 export function mostCommonVersion(agents: Agent[]): string {
