@@ -237,9 +237,13 @@ fn restore(arguments: &RestoreArguments) -> anyhow::Result<()> {
         println!("{}", recovery::describe(&summary));
     }
 
+    println!(
+        "\nwarning: hosts that joined after the backup are unknown until they connect, so nothing \
+         reports those that are down; compare `tiercelctl agents list` with your inventory"
+    );
     if mode == RestoreMode::Hold {
         println!(
-            "\nwarning: the restored cluster is on hold, so it sends nothing and refuses agents; \
+            "warning: the restored cluster is on hold, so it sends nothing and refuses agents; \
              {ON_HOLD_HINT}"
         );
     }
