@@ -162,7 +162,10 @@ impl LivenessTracker {
             let needs_watching = known.is_some_and(|known| {
                 known.is_expected && !known.is_overdue() && known.state != AgentState::Pending
             });
-            if has_timed_out && !needs_watching {
+            // The last heartbeat of a host that was just removed must not add it back.
+            let heard_at = last.as_ref().map(|last| last.cluster_time(now));
+            let is_outdated = known.is_none() && heard_at <= agents.removed_at(name);
+            if is_outdated || (has_timed_out && !needs_watching) {
                 return false;
             }
 
@@ -669,6 +672,24 @@ mod tests {
             ]
         );
         assert_eq!(fixture.agent_state("web-2"), AgentState::Offline);
+    }
+
+    #[test]
+    fn removed_agent_comes_back_only_with_a_later_heartbeat() {
+        let mut fixture = Fixture::new();
+        fixture.record(0, "web-1", Presence::Running);
+        fixture.check(0);
+        fixture.state.apply(Command::UserAction {
+            at: fixture.now(1).cluster,
+            author: Author::new(AuthorKind::Token, "test"),
+            action: UserAction::RemoveAgent {
+                agent: "web-1".into(),
+            },
+        });
+        assert_eq!(fixture.check_until(1..=9), [""; 0]);
+
+        fixture.record(10, "web-1", Presence::Running);
+        assert_eq!(fixture.check(10), ["web-1 heartbeat"]);
     }
 
     #[test]
