@@ -113,15 +113,18 @@ impl RuleDrift {
         let assigned_bundle = |name: &str| state.rule_bundles().agent_report(name).assigned;
 
         // An agent has drifted if its ruleset is unique, while its companion is assigned the same
-        // bundle and still matches other agents.
+        // bundle and still matches other agents. The companion may be restarting, but must have the
+        // same version, because each version has its own built-in rules.
         let mut outliers = Vec::new();
         for (name, companion) in &mut self.0 {
             let pair = agents.get(name).zip(agents.get(&companion.name));
             let drifting_pair = pair.filter(|(agent, other)| {
                 assigned_bundle(name) == assigned_bundle(&companion.name)
                     && count_with_same_rules(agent) == 1
-                    && count_with_same_rules(other) > 1
-                    && are_connected_with_same_version(agent, other)
+                    && count_with_same_rules(other) > usize::from(is_connected(other))
+                    && is_connected(agent)
+                    && agent.report.rules_sha256 != other.report.rules_sha256
+                    && agent.report.version == other.report.version
             });
 
             // The grace period runs from the last check that found no drift.
@@ -159,25 +162,21 @@ impl RuleDrift {
     }
 }
 
+fn is_connected(agent: &Agent) -> bool {
+    agent.state == AgentState::Connected
+}
+
 /// Groups the connected agents' names by rule digest.
 fn connected_agents_by_digest(state: &State) -> BTreeMap<&Text, Vec<&Text>> {
     let mut by_digest: BTreeMap<&Text, Vec<&Text>> = BTreeMap::new();
     for (name, agent) in state.agents().iter() {
         let digest = &agent.report.rules_sha256;
         // An agent has no digest for the first second after it starts.
-        if agent.state == AgentState::Connected && !digest.is_empty() {
+        if is_connected(agent) && !digest.is_empty() {
             by_digest.entry(digest).or_default().push(name);
         }
     }
     by_digest
-}
-
-/// Rules are only comparable between agents of the same version, because each version has its own
-/// built-in rules.
-fn are_connected_with_same_version(agent: &Agent, other: &Agent) -> bool {
-    agent.state == AgentState::Connected
-        && other.state == AgentState::Connected
-        && agent.report.version == other.report.version
 }
 
 impl Outlier {
@@ -295,6 +294,11 @@ mod tests {
     #[test]
     fn agent_that_drifts_from_its_pool_is_reported_once() {
         assert_eq!(drifted_agents("aaa axa axa axa"), "web-1@2");
+        assert_eq!(
+            drifted_agents("aaaa axaa ax-a"),
+            "web-1@2",
+            "companion down"
+        );
         assert_eq!(drifted_agents("aaa bba bba"), "web-2@2", "missed an update");
         assert_eq!(
             drifted_agents("aaaabbb aaaaxbb aaaaybb"),
