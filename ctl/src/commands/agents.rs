@@ -240,6 +240,10 @@ fn last_heartbeat(agent: &Agent) -> &str {
 /// Summarizes the agent's unhealthy components, missing hooks and differences from the rest of the
 /// fleet.
 fn notes(agent: &Agent) -> String {
+    if agent.state == AgentState::Stopped && !agent.expected {
+        return "the ephemeral host has gone".to_owned();
+    }
+
     let mut notes = Vec::new();
     for (label, values) in [
         (

@@ -49,8 +49,8 @@ pub struct Agent {
     pub name: String,
     /// The agent's connection state.
     pub state: AgentState,
-    /// Whether the host joined with an ephemeral token, so that it may power off or vanish.
-    pub ephemeral: bool,
+    /// Whether the host should have an agent. False for an ephemeral host that has gone.
+    pub expected: bool,
     /// Time of the last heartbeat. Only updated when the agent's state changes.
     pub last_heartbeat_at: String,
     /// The agent's Tiercel version.

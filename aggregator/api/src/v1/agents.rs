@@ -209,7 +209,7 @@ fn to_rest_agent(
     rest::Agent {
         name: name.to_owned(),
         state: to_rest::agent_state(agent.state),
-        ephemeral: agent.is_ephemeral,
+        expected: agent.is_expected,
         last_heartbeat_at: rfc3339(agent.last_heartbeat_at),
         version: report.version.to_string(),
         kernel: report.kernel.to_string(),

@@ -67,7 +67,7 @@ export function describeState(agent: Agent, state: AgentState, fleetVersion: str
     case "pending":
       return "Waiting for the agent to connect";
     case "stopped":
-      return agent.ephemeral ? "Clean shutdown, or the ephemeral host has gone" : "Clean shutdown";
+      return agent.expected ? "Clean shutdown" : "The ephemeral host has gone";
     case "healthy":
       return "";
   }
