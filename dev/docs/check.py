@@ -16,6 +16,7 @@ BLOCK_TAGS = [
     "",
     "test",
     "test-hosts",
+    "test-lifecycle",
     "test-packages",
     "test-images",
     "test-release",

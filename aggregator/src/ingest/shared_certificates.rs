@@ -113,7 +113,7 @@ impl ConnectionHistory {
         if self.flaps >= FLAPS_MIN && self.failure.is_none() {
             let reason = format!(
                 "two machines are using this agent's certificate, from {} and {}; if one is a \
-                 clone, give it its own hostname and run `tiercel-agent join` on it; if the key was \
+                 clone, give it its own hostname and run a new join command on it; if the key was \
                  stolen, run `tiercelctl revoke agent`",
                 previous.0, latest.0
             );

@@ -75,8 +75,8 @@ pub use alert::{
     StoredAlert, Target, decode_alert, internal_alert,
 };
 pub use apply::{
-    AgentReplacement, Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification,
-    NewCluster, NotificationInfo, NotificationState, OpenClaim, State, direct_id,
+    Attempt, Backlog, Deliveries, Explanation, LastError, LoggedNotification, NewCluster,
+    NotificationInfo, NotificationState, OpenClaim, State, direct_id,
 };
 pub use audit::{AuditEntry, Author, AuthorKind, Change, Creator};
 pub use cluster::config::{ConfigOwner, ConfigSource, ConfigVersion, ConfigVersions, NewConfig};
@@ -91,8 +91,8 @@ pub use effect::{AlertOutcome, AlertSink, ArchiveCursor, Effect, Record};
 pub use error::UserActionError;
 pub use exec::Exec;
 pub use fleet::agent_tokens::{
-    AgentToken, AgentTokenChange, AgentTokens, EnrollmentRejection, IssuedToken, TokenLimit,
-    TokenStatus,
+    AgentReplacement, AgentToken, AgentTokenChange, AgentTokens, EnrollmentRejection, IssuedToken,
+    TokenLimit, TokenStatus,
 };
 pub use fleet::agents::Presence;
 pub use fleet::agents::{

@@ -3,33 +3,19 @@
 //! A member token can yield the CA keys, so it is canceled along with its creator's access. An agent
 //! token keeps working, because provisioning may depend on it, and is only reported.
 
-use serde::{Deserialize, Serialize};
 use tiercel_alert::Text;
 use tiercel_tls::{ClientRole, Role};
 
 use super::State;
 use crate::accounts::SecretHash;
-use crate::alert::StoredAlert;
 use crate::audit::{Author, AuthorKind, Change, Creator};
 use crate::cluster::membership::MembershipChange;
 use crate::command::Item;
 use crate::effect::Effect;
 use crate::error::UserActionError;
+use crate::fleet::agent_tokens::AgentReplacement;
 use crate::fleet::agents::AgentState;
-use crate::policy::Policy;
 use crate::time::UnixMillis;
-
-/// An enrollment under a name that another host has used.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct AgentReplacement {
-    pub agent: Text,
-    pub token_hash: SecretHash,
-    /// Certificates that start at or before this time stop working. The new one starts later.
-    pub replaced_at: UnixMillis,
-    /// Raised if the previous host was still expected, and wasn't revoked.
-    pub alert: StoredAlert,
-    pub policy: Policy,
-}
 
 impl State {
     /// Returns whether the cluster remembers a host with this name.

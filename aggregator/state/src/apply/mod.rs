@@ -25,7 +25,6 @@ mod user_actions;
 pub use delivery::{Backlog, LastError, NotificationInfo, NotificationState, OpenClaim};
 pub use delivery_log::{Attempt, Deliveries, LoggedNotification};
 pub use explain::Explanation;
-pub use join_tokens::AgentReplacement;
 pub use restore::NewCluster;
 
 use std::collections::{BTreeMap, BTreeSet};

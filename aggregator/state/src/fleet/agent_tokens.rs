@@ -15,8 +15,10 @@ use tiercel_config::pluralize;
 use tiercel_health::LOSS_WARNING_DURATION;
 
 use crate::accounts::SecretHash;
+use crate::alert::StoredAlert;
 use crate::audit::{Change, Creator};
 use crate::error::UserActionError;
+use crate::policy::Policy;
 use crate::time::UnixMillis;
 
 /// Maximum number of valid tokens, assuming one per group of hosts being provisioned. As many
@@ -113,6 +115,18 @@ pub enum TokenStatus {
 pub enum TokenLimit {
     ExpiresAt(UnixMillis),
     RemainingUses(u32),
+}
+
+/// An enrollment under a name that another host has used.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct AgentReplacement {
+    pub agent: Text,
+    pub token_hash: SecretHash,
+    /// Certificates that start at or before this time stop working. The new one starts later.
+    pub replaced_at: UnixMillis,
+    /// Raised if the previous host was still expected, and wasn't revoked.
+    pub alert: StoredAlert,
+    pub policy: Policy,
 }
 
 /// Why a host with a token from this cluster couldn't enroll.
