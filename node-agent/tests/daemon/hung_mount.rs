@@ -103,10 +103,10 @@ fn hung_filesystem_does_not_block_detection_without_helper() {
                 .contains("tiercel-helper is not responding")
         });
 
-        // Pause the agent so that it doesn't see the rename until the filesystem is hung. The
+        // Pause the agent so that it doesn't see the next `mkdir` until the filesystem is hung. The
         // subsequent read of `/etc/shadow` must still trigger an alert.
         agent.signal(Signal::SIGSTOP);
-        shell.run("mv link/a link/b; kill -STOP $inner; true </etc/shadow");
+        shell.run("mkdir link/b; kill -STOP $inner; true </etc/shadow");
         agent.signal(Signal::SIGCONT);
         agent.nth_alert("Shadow read", 1);
         agent.wait("/readyz reports the hung filesystem", || {
