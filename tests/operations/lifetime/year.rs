@@ -75,7 +75,7 @@ impl Year {
         self.agents.remove(name);
     }
 
-    /// Adds three nodes, runs them for one step, and deletes them without deregistering them.
+    /// Adds three nodes, runs them for one step, and decommissions them.
     fn scale_up_and_down(&mut self) {
         let names = [1, 2, 3].map(|number| format!("worker-{}-{number}", self.day));
         names.iter().for_each(|name| self.add_agent(name));
@@ -84,6 +84,8 @@ impl Year {
         for name in &names {
             self.shut_down_agent(name);
             self.site.destroy(name);
+            self.site
+                .run_until(&format!("tiercelctl agents remove {name}"), "");
         }
     }
 
