@@ -311,7 +311,7 @@ test_lost_volume() {
   step 'replace the member that bootstrapped the cluster, and restart it without its token'
   kubectl -n "$namespace" delete pvc data-tiercel-aggregator-1 --wait=false
   replace_pods tiercel-aggregator-1
-  expect has_logged tiercel-aggregator-1 'already has this name'
+  expect has_logged tiercel-aggregator-1 'tiercelctl cluster remove'
   kubectl -n "$namespace" exec tiercel-aggregator-2 -- tiercelctl cluster remove \
     tiercel-aggregator-1
   expect has_voters 3
