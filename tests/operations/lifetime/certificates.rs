@@ -24,6 +24,7 @@ fn expired_agent_reconnects_only_within_grace_period() {
     site.expect_agent("removed", "rejected");
     site.destroy("laptop");
     site.destroy("removed");
+    site.run("tiercelctl agents remove laptop");
 
     // Advance the clocks until the certificate on `forgotten` has been expired for 93 days.
     site.advance_days(84);
@@ -31,7 +32,7 @@ fn expired_agent_reconnects_only_within_grace_period() {
     site.raise_alert("forgotten", "late-0");
     site.expect_agent("forgotten", "rejected");
     site.run_until("tiercelctl agents show forgotten", "tiercel-agent join");
-    site.expect_warning("2 hosts unprotected");
+    site.expect_warning("1 host unprotected");
     site.expect_notification("agent rejected");
     let health = site.machine("forgotten").agent_health().unwrap();
     assert!(health.contains("tiercel-agent join"), "{health}");
