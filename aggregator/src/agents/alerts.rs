@@ -25,7 +25,7 @@ impl Event {
             AgentChange::Missed { absence, .. } => Some(Self::Absent(*absence)),
             AgentChange::StillOverdue => previous.absence.map(Self::Absent),
             AgentChange::Heartbeat(_) => previous.absence.and(Some(Self::Online)),
-            AgentChange::NodeRemoved => previous.was_monitored().then_some(Self::NodeRemoved),
+            AgentChange::NodeRemoved => previous.was_monitored.then_some(Self::NodeRemoved),
             AgentChange::Stopped(_) | AgentChange::Rejected(_) | AgentChange::NodeListed => None,
         }
     }
@@ -50,15 +50,19 @@ impl Event {
                      disconnected. {removal}"
                 ),
             ),
-            Self::Absent(Absence::NeverConnected) if agent.is_kubernetes_node => (
-                InternalRule::AgentNeverConnected,
-                Priority::Warning,
-                format!(
-                    "Kubernetes node {name} has had no agent since it was found at {time}. Check \
+            Self::Absent(Absence::NeverConnected)
+                if agent.is_kubernetes_node && !agent.was_monitored =>
+            {
+                (
+                    InternalRule::AgentNeverConnected,
+                    Priority::Warning,
+                    format!(
+                        "Kubernetes node {name} has had no agent since it was found at {time}. Check \
                      the agents' DaemonSet and its events. If the node needs no agent, label it \
                      `{EXEMPT_LABEL}=true`."
-                ),
-            ),
+                    ),
+                )
+            }
             Self::Absent(Absence::NeverConnected) => (
                 InternalRule::AgentNeverConnected,
                 Priority::Warning,

@@ -672,6 +672,7 @@ mod tests {
             ]
         );
         assert_eq!(fixture.agent_state("web-2"), AgentState::Offline);
+        assert!(fixture.state.agents().get("web-2").unwrap().was_monitored);
     }
 
     #[test]

@@ -102,7 +102,7 @@ pub(super) async fn find_removed(
             let is_removed = match kubernetes.node_status(&name).await {
                 Ok(NodeStatus::Removed) => true,
                 // A kubelet can change its node's labels, so they can't excuse a monitored node.
-                Ok(NodeStatus::Exempt) => !agent.was_monitored(),
+                Ok(NodeStatus::Exempt) => !agent.was_monitored,
                 Ok(NodeStatus::NeedsAgent) => false,
                 Err(error) => {
                     let error = format!("{error:#}");

@@ -107,7 +107,7 @@ pub enum Absence {
     Offline,
     /// The entire node stopped responding, as if it had lost power.
     Unreachable,
-    /// No agent has ever sent a heartbeat from the host.
+    /// No agent has sent a heartbeat since the host enrolled or was added to Kubernetes.
     NeverConnected,
     /// The agent didn't come back after a clean shutdown.
     NotRestarted,
@@ -176,6 +176,8 @@ pub struct Agent {
     /// Whether the host is a node of the aggregators' own Kubernetes cluster. Only Kubernetes can
     /// vouch for that, because deleting a node ends the need for its agent.
     pub is_kubernetes_node: bool,
+    /// Whether an agent has ever run on the host.
+    pub was_monitored: bool,
     /// Set from the time that the agent is reported as down until its next heartbeat.
     pub absence: Option<Absence>,
     /// Set while the agent is stopped.
@@ -202,6 +204,7 @@ impl Agent {
             is_expected: true,
             is_ephemeral: false,
             is_kubernetes_node: false,
+            was_monitored: state != AgentState::Pending,
             absence: None,
             stop_cause: None,
             report,
@@ -225,14 +228,6 @@ impl Agent {
     /// connected.
     pub fn is_overdue(&self) -> bool {
         self.is_expected && matches!(self.state, AgentState::Offline | AgentState::Rejected)
-    }
-
-    /// Returns whether an agent has ever connected from the host.
-    pub fn was_monitored(&self) -> bool {
-        match self.absence {
-            None => self.state != AgentState::Pending,
-            Some(absence) => absence != Absence::NeverConnected,
-        }
     }
 
     /// Returns whether the host may power off or vanish without being missed.
@@ -375,7 +370,8 @@ impl Agents {
             previous => {
                 let agent = Agent {
                     // Connecting must still resolve the incident.
-                    absence: previous.and_then(|agent| agent.absence),
+                    absence: previous.as_ref().and_then(|agent| agent.absence),
+                    was_monitored: previous.is_some_and(|agent| agent.was_monitored),
                     is_ephemeral,
                     is_kubernetes_node,
                     ..Agent::new(AgentState::Pending, now, AgentReport::default())
@@ -447,6 +443,7 @@ impl Agents {
                 agent.rates = agent.rates_until(&report, last_heartbeat_at);
                 agent.set_state(AgentState::Connected, last_heartbeat_at);
                 agent.is_expected = true;
+                agent.was_monitored = true;
                 agent.report = report;
                 agent.absence.take().and(alert)
             }
