@@ -9,7 +9,7 @@ use tiercel_api::{AgentCa, Kubernetes, NodeStatus};
 use tiercel_health::{Check, State};
 use tiercel_raft::Cluster;
 use tiercel_state::{Agent, AgentChange, AgentUpdate};
-use tracing::{debug, warn};
+use tracing::warn;
 
 use super::updates::propose;
 use crate::ingest::Parser;
@@ -19,6 +19,11 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Maximum number of concurrent requests to the API server.
 const REQUESTS_MAX: usize = 16;
+
+/// Total timeout for listing all pages of nodes.
+const LIST_TIMEOUT: Duration = Duration::from_mins(2);
+
+const LEADER_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// How many times in a row listing may fail before it's reported. Upgrading a control plane can
 /// take a few minutes.
@@ -31,24 +36,29 @@ pub(super) async fn register(cluster: Cluster, parser: Parser, agent_ca: Arc<Age
         return;
     };
 
+    cluster.components().add(Check::NodeList);
     let mut failures = 0;
     loop {
         let config = parser.config().get();
         let is_leader = cluster.ensure_leader().is_ok() && !cluster.is_on_hold();
-        let listed = if is_leader {
-            kubernetes.nodes_that_need_agents().await
-        } else {
-            Ok(Vec::new())
-        };
+        // A former leader keeps trying, so that a leader change doesn't look like a recovery.
+        if !is_leader && failures == 0 {
+            tokio::time::sleep(LEADER_POLL_INTERVAL).await;
+            continue;
+        }
 
-        match listed {
-            Ok(names) => {
+        let result = async {
+            let listing = tokio::time::timeout(LIST_TIMEOUT, kubernetes.nodes_that_need_agents());
+            let names = listing.await??;
+            if is_leader {
+                propose(&cluster, config.policy, new_nodes(&cluster, names)).await?;
+            }
+            anyhow::Ok(())
+        };
+        match result.await {
+            Ok(()) => {
                 failures = 0;
                 cluster.components().set(Check::NodeList, State::Ok, "");
-                let updates = new_nodes(&cluster, names);
-                if let Err(error) = propose(&cluster, config.policy, updates).await {
-                    debug!(%error, "failed to register Kubernetes nodes, retrying");
-                }
             }
             Err(error) => {
                 let reason = format!(
@@ -63,14 +73,7 @@ pub(super) async fn register(cluster: Cluster, parser: Parser, agent_ca: Arc<Age
                 }
             }
         }
-
-        // A member lists the nodes as soon as it becomes the leader.
-        let delay = if is_leader {
-            config.agents_offline_after
-        } else {
-            Duration::from_secs(1)
-        };
-        tokio::time::sleep(delay).await;
+        tokio::time::sleep(config.agents_offline_after).await;
     }
 }
 
