@@ -329,6 +329,7 @@ fn replicated_counters() -> ReplicatedCounters {
         agents: vec![(AgentState::Offline, 2)],
         coverage: tiercel_state::Coverage {
             protected: 0,
+            awaited: 0,
             expected: 2,
         },
         ..ReplicatedCounters::default()

@@ -17,8 +17,8 @@ use tiercel_history::History;
 use tiercel_raft::{Cluster, Health};
 use tiercel_rest::ON_HOLD_HINT;
 use tiercel_state::{
-    Admission, Agent, AgentState, Batch, Command, Item, Numbering, ReportedOutage, Sender,
-    StoredAlert, UnixMillis,
+    Admission, AgentState, Batch, Command, Item, Numbering, ReportedOutage, Sender, StoredAlert,
+    UnixMillis,
 };
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -198,22 +198,20 @@ impl Monitor {
     /// Updates the `agents` component, which is degraded while a host is unprotected and isn't just
     /// waiting for its agent to start.
     fn update_agents(&self) {
-        let is_unprotected = |agent: &Agent| {
-            agent.is_overdue() || (agent.state == AgentState::Connected && !agent.is_protecting())
-        };
-        let unprotected = self.cluster.read(|state| {
-            let agents = state.agents().iter();
-            agents.filter(|(_, agent)| is_unprotected(agent)).count()
-        });
-
+        let coverage = self.cluster.read(tiercel_state::State::coverage);
         let components = self.cluster.components();
-        if unprotected == 0 {
+        if coverage.unprotected() == 0 {
             return components.set(Check::Agents, State::Ok, "");
         }
+
+        let awaited = match coverage.awaited {
+            0 => String::new(),
+            count => format!(", and waiting for {count} more"),
+        };
         let reason = format!(
-            "{} unprotected; run `tiercelctl agents list` for the reasons, and remove \
+            "{} unprotected{awaited}; run `tiercelctl agents list` for the reasons, and remove \
              decommissioned hosts with `tiercelctl agents remove`",
-            pluralize(unprotected, "host")
+            pluralize(coverage.unprotected(), "host")
         );
         components.set(Check::Agents, State::Degraded, &reason);
     }

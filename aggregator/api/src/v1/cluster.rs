@@ -1,5 +1,6 @@
 //! `/api/v1/cluster/...`: members, backups and health.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use axum::body::Bytes;
@@ -8,7 +9,6 @@ use axum::http::Uri;
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, HeaderValue};
 use tiercel_config::pluralize;
-use tiercel_health::Check;
 use tiercel_raft::{Backup, JoinToken, Member, MemberId, Operation, OperationError};
 use tiercel_rest::{
     BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
@@ -369,22 +369,20 @@ async fn create_backup(api: Arc<Api>) -> Result<BackupFile, ApiError> {
     })
 }
 
-/// Returns a warning that starts with `problem` if `check` was unhealthy in any agent's last
-/// heartbeat.
-fn agent_check_warning(
-    state: &tiercel_state::State,
-    check: Check,
-    problem: &str,
-) -> Option<String> {
-    let mut affected = state.agents().iter().filter_map(|(name, agent)| {
-        let mut checks = agent.report.checks.iter();
-        let result = checks.find(|result| result.id.is(check))?;
-        Some((name, &result.reason))
-    });
+/// Returns one warning for each check that is unhealthy on any agents, with an example.
+fn agent_check_warnings(state: &tiercel_state::State) -> impl Iterator<Item = String> {
+    let mut by_check = BTreeMap::new();
+    for (name, check) in state.agents().unhealthy_checks() {
+        let (_, _, count) = by_check
+            .entry(&check.id)
+            .or_insert((name, &check.reason, 0));
+        *count += 1;
+    }
 
-    let (name, reason) = affected.next()?;
-    let agents = pluralize(1 + affected.count(), "agent");
-    Some(format!("{problem} {agents}, including {name}: {reason}"))
+    by_check.into_iter().map(|(id, (name, reason, count))| {
+        let (component, agents) = (id.component_name(), pluralize(count, "agent"));
+        format!("{component} of {agents}, including {name}: {reason}")
+    })
 }
 
 /// Returns a warning if any connected agent runs a different release than this member.
@@ -479,8 +477,7 @@ pub(crate) async fn doctor(
     api.view.read(&mut |state| {
         coverage = to_rest::coverage(state);
         warnings.extend(agent_release_warning(state));
-        warnings.extend(agent_check_warning(state, Check::Restarts, "crashes of"));
-        warnings.extend(agent_check_warning(state, Check::NodeName, "wrong name on"));
+        warnings.extend(agent_check_warnings(state));
         warnings.extend(orphaned_token_warnings(state, now));
     });
     warnings.extend_from_slice(&api.config.get().routing_warnings);

@@ -12,9 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tiercel_alert::{Alert, FieldValue, InternalRule, OriginKind, Priority, Text};
 use tiercel_health::{CheckId, CheckResult, Component, ComponentKind, State};
 use tiercel_raft::{MemberId, describe_component};
-use tiercel_state::{
-    AgentState, Agents, COMPONENT_STATE_FIELD, ReportedOutage, UnixMillis, internal_alert,
-};
+use tiercel_state::{Agents, COMPONENT_STATE_FIELD, ReportedOutage, UnixMillis, internal_alert};
 
 /// Number of monitoring rounds (one per second) before a change between failed and degraded is
 /// reported.
@@ -104,13 +102,8 @@ impl Outage {
 
 /// Returns the checks of all connected agents, which list only the unhealthy ones.
 pub(super) fn agent_checks(agents: &Agents) -> impl Iterator<Item = (Owner, CheckResult)> {
-    agents
-        .iter()
-        .filter(|(_, agent)| agent.state == AgentState::Connected)
-        .flat_map(|(name, agent)| {
-            let checks = agent.report.checks.iter();
-            checks.map(|check| (Owner::Agent(name.clone()), check.clone()))
-        })
+    let checks = agents.unhealthy_checks();
+    checks.map(|(name, check)| (Owner::Agent(name.clone()), check.clone()))
 }
 
 impl Outages {

@@ -399,12 +399,16 @@ impl State {
     /// Counts the protected and expected hosts. A cluster on hold refuses agents, whatever their
     /// state was in the backup.
     pub fn coverage(&self) -> Coverage {
-        let agents = || self.agents.iter().map(|(_, agent)| agent);
-        let protecting = agents().filter(|agent| agent.is_protecting() && !self.is_on_hold);
-        Coverage {
-            protected: protecting.count(),
-            expected: agents().filter(|agent| agent.is_expected).count(),
+        let mut coverage = Coverage::default();
+        for (_, agent) in self.agents.iter().filter(|(_, agent)| agent.is_expected) {
+            coverage.expected += 1;
+            if self.is_on_hold || agent.is_awaited() {
+                coverage.awaited += 1;
+            } else if agent.is_protecting() {
+                coverage.protected += 1;
+            }
         }
+        coverage
     }
 
     /// Each archive's progress.

@@ -230,6 +230,11 @@ impl Agent {
         self.is_expected && matches!(self.state, AgentState::Offline | AgentState::Rejected)
     }
 
+    /// Returns whether the agent isn't running yet, or announced that it would stop.
+    pub(crate) fn is_awaited(&self) -> bool {
+        matches!(self.state, AgentState::Pending | AgentState::Stopped)
+    }
+
     /// Returns whether the host may power off or vanish without being missed.
     fn may_leave(&self) -> bool {
         self.is_ephemeral && !self.is_kubernetes_node
@@ -305,7 +310,16 @@ pub enum AgentChange {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Coverage {
     pub protected: usize,
+    /// Hosts whose agents still have time to connect, for example during a reboot.
+    pub awaited: usize,
     pub expected: usize,
+}
+
+impl Coverage {
+    /// Returns the number of hosts that need attention.
+    pub fn unprotected(&self) -> usize {
+        self.expected - self.protected - self.awaited
+    }
 }
 
 /// All registered agents.
@@ -336,6 +350,13 @@ impl Agents {
         }
         clusters.remove("");
         clusters
+    }
+
+    /// Iterates over the unhealthy checks of all connected agents.
+    pub fn unhealthy_checks(&self) -> impl Iterator<Item = (&Text, &CheckResult)> {
+        self.iter()
+            .filter(|(_, agent)| agent.state == AgentState::Connected)
+            .flat_map(|(name, agent)| std::iter::repeat(name).zip(&agent.report.checks))
     }
 
     /// Returns whether the agent limit has been reached.
