@@ -41,7 +41,6 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
 const SESSION_COOKIE_PREFIX: &str = "__Host-tiercel-session=";
 
 const SERVER_DEFAULT: &str = "https://127.0.0.1:2802";
-const API_PORT_DEFAULT: &str = "2802";
 
 /// Where `tiercel-aggregator init` and `join --server` store the admin credentials that the root
 /// user can use on a member.
@@ -570,7 +569,7 @@ fn with_member_addresses<'a>(
 
     let port = match first.rsplit_once(':') {
         Some((host, port)) if hosts.iter().any(|member| member == host) => port,
-        Some(_) | None => API_PORT_DEFAULT,
+        Some(_) | None => &tiercel_rest::API_PORT.to_string(),
     };
     let mut addresses = vec![first.clone()];
     for address in hosts.iter().map(|host| format!("{host}:{port}")) {

@@ -6,6 +6,13 @@ use serde::{Deserialize, Serialize};
 use crate::agents::Coverage;
 use crate::string_enum::string_enum;
 
+/// The default port of the REST API and the web UI.
+pub const API_PORT: u16 = 2802;
+/// The default port for agent connections.
+pub const INGEST_PORT: u16 = 5050;
+/// The default port for connections between members.
+pub const RAFT_PORT: u16 = 5051;
+
 /// What to do about a restored cluster that is on hold.
 pub const ON_HOLD_HINT: &str = "if it replaces the original cluster and this isn't a rehearsal, run `tiercelctl cluster resume`";
 

@@ -55,9 +55,10 @@ pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
 };
 pub use cluster::{
-    AuditEntry, AuditLog, Author, AuthorKind, BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime,
-    HealthReport, MemberAddresses, MemberHealth, MemberKeys, MemberKeysRequest, MembershipOptions,
-    NewMember, ON_HOLD_HINT, Replacement, Snapshot, TimeConfirmation, TransferTarget,
+    API_PORT, AuditEntry, AuditLog, Author, AuthorKind, BACKUP_WARNING_HEADER, ClusterChange,
+    ConfirmedTime, HealthReport, INGEST_PORT, MemberAddresses, MemberHealth, MemberKeys,
+    MemberKeysRequest, MembershipOptions, NewMember, ON_HOLD_HINT, RAFT_PORT, Replacement,
+    Snapshot, TimeConfirmation, TransferTarget,
 };
 pub use common::{Empty, ErrorCode, ErrorDetails, ErrorResponse, Secret};
 pub use config::{

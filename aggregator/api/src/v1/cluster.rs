@@ -11,9 +11,9 @@ use axum::http::{HeaderMap, HeaderValue};
 use tiercel_config::pluralize;
 use tiercel_raft::{Backup, JoinToken, Member, MemberId, Operation, OperationError};
 use tiercel_rest::{
-    BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth, MemberKeys,
-    MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot, TimeConfirmation,
-    TransferTarget,
+    API_PORT, BACKUP_WARNING_HEADER, ClusterChange, ConfirmedTime, MemberAddresses, MemberHealth,
+    MemberKeys, MemberKeysRequest, MembershipOptions, NewMember, Replacement, Snapshot,
+    TimeConfirmation, TransferTarget,
 };
 use tiercel_state::{
     Author, AuthorKind, Change, KeyGrant, KeyHandover, UnixMillis, UserAction, rfc3339,
@@ -495,8 +495,6 @@ pub(crate) async fn doctor(
 /// Returns a warning if `external_url` leads to a member that was removed or has moved. Tests only
 /// URLs with the API's default port, because members often can't reach a proxy or Ingress.
 async fn check_external_url(api: &Api) -> Option<String> {
-    const API_PORT: u16 = 2802;
-
     let url: Uri = api.config.get().external_url.as_ref()?.parse().ok()?;
     let host = url.host().filter(|_| url.port_u16() == Some(API_PORT))?;
 

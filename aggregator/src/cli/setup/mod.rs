@@ -18,16 +18,13 @@ mod waiter;
 
 use std::time::Duration;
 
+use tiercel_rest::{API_PORT, INGEST_PORT, RAFT_PORT};
+
 pub(super) use init::{InitArguments, check_address, init};
 pub(super) use join::join;
 pub(super) use restore::restore;
 pub(super) use service::{become_service_user, ensure_not_root};
 
 use super::address::with_port;
-
-/// Members set up by these commands always use the default ports.
-const API_PORT: u16 = 2802;
-const INGEST_PORT: u16 = 5050;
-const RAFT_PORT: u16 = 5051;
 
 const START_TIMEOUT: Duration = Duration::from_secs(60);

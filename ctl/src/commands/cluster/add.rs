@@ -1,15 +1,11 @@
 //! The `cluster add` command.
 
 use clap::Args;
-use tiercel_rest::{ClusterChange, NewMember};
+use tiercel_rest::{ClusterChange, INGEST_PORT, NewMember, RAFT_PORT};
 
 use super::MEMBERS;
 use crate::client::Client;
 use crate::output::{Output, message};
-
-/// The ports that `tiercel-aggregator join --server` configures.
-const INGEST_PORT: u16 = 5050;
-const RAFT_PORT: u16 = 5051;
 
 #[derive(Debug, Args)]
 pub(crate) struct AddArguments {
