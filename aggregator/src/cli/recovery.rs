@@ -11,6 +11,7 @@ use tiercel_aggregator::app::{
 };
 use tiercel_aggregator::backups::history_dir;
 use tiercel_aggregator_config::{Config, SecretFiles, read_retention};
+use tiercel_config::pluralize;
 use tiercel_history::{CopySummary, History, Retention};
 use tiercel_raft::{
     Backup, Losses, Member, MemberId, RestoreMode, RestoreOptions, RestoreSummary, wall_clock,
@@ -148,6 +149,12 @@ fn print_restored(
             "pending notifications were dead-lettered; once the cluster is running, resend them \
              with `tiercelctl dead-letters resend --reason restored` or discard them with \
              `tiercelctl dead-letters discard --reason restored`"
+        );
+    }
+    if summary.silences > 0 {
+        println!(
+            "warning: restored {}, even if ended after the backup; review `tiercelctl silence list`",
+            pluralize(summary.silences, "silence")
         );
     }
 

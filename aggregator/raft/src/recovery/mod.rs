@@ -68,6 +68,8 @@ pub struct RestoreSummary {
     pub last_log_index: Option<u64>,
     /// Number of pending notifications.
     pub pending_notifications: usize,
+    /// Number of silences that haven't expired.
+    pub silences: usize,
     /// The archive position just after the last restored alert. Its timestamp is in cluster time,
     /// which can be ahead of the local clock.
     pub end_cursor: ArchiveCursor,
@@ -425,11 +427,16 @@ fn create_cluster(
     let vote = Vote::new(last.map_or(0, |last| last.leader_id.term) + 1, *member_id);
     reset_log(&data_dir.join(LOG_FILE), *member_id, disk_id, &vote)?;
     info!(cluster = %new_cluster.cluster, member = member_id, action, "created a new cluster");
+
+    let silences = contents.state.silences();
     Ok(RestoreSummary {
         cluster_id: new_cluster.cluster,
         member,
         last_log_index: last.map(|last| last.index),
         pending_notifications: contents.state.outbox_len(),
+        silences: silences
+            .filter(|silence| silence.ends_at > new_cluster.at)
+            .count(),
         end_cursor: crate::state_machine::cursor_after(&contents.state, last),
         config: contents.state.config().current().cloned(),
         secrets: contents.state.secrets().clone(),
