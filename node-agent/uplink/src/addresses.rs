@@ -63,6 +63,12 @@ impl Addresses {
         &self.current
     }
 
+    /// Returns the number of aggregators, which is at least 1.
+    pub(super) fn count(&self) -> u32 {
+        let count = self.members.len().max(self.configured.len());
+        u32::try_from(count).unwrap_or(u32::MAX)
+    }
+
     /// Returns the highest-ranked member, unless the agent is already using it or has no choice.
     pub(super) fn better_member(&self) -> Option<&str> {
         let members = self.members.iter().map(String::as_str);

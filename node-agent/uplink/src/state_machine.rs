@@ -15,7 +15,8 @@ use super::spool::StreamId;
 /// The minimum reconnect delay, short enough that users don't notice a failover.
 const RECONNECT_DELAY_MIN: Duration = Duration::from_millis(250);
 
-/// The maximum reconnect delay. At this rate, 10,000 agents make about 300 attempts per second.
+/// The maximum total delay while trying each address once. At this rate, 10,000 agents make about
+/// 300 attempts per second to each member, and all are back before `agents.offline_after`.
 const RECONNECT_DELAY_MAX: Duration = Duration::from_secs(30);
 
 /// How long to wait for an ack before trying another aggregator. This is long enough to ride out a
@@ -380,7 +381,7 @@ impl StateMachine {
         // lockstep.
         self.reconnect_delay = jitter
             .between(RECONNECT_DELAY_MIN, self.reconnect_delay * 3)
-            .min(RECONNECT_DELAY_MAX);
+            .min(RECONNECT_DELAY_MAX / self.addresses.count());
         self.addresses.advance();
         self.phase = Phase::Disconnected {
             retry_at: now + self.reconnect_delay,

@@ -338,6 +338,21 @@ fn reconnect_delay_grows_to_a_limit_and_an_ack_resets_it() {
 }
 
 #[test]
+fn every_address_is_retried_within_the_delay_limit() {
+    let mut now = Instant::now();
+    let mut machine = new_machine(&["a:1", "b:1", "c:1"], now);
+    let mut delays = Vec::new();
+    for _ in 0..5 {
+        machine.handle(Input::Tick { unsent: [true; 3] }, now);
+        let jitter = Jitter::from_bits(u16::MAX);
+        machine.handle(Input::Disconnected { jitter }, now);
+        delays.push((machine.next_tick(now) - now).as_millis());
+        now = machine.next_tick(now);
+    }
+    assert_eq!(delays, [750, 2250, 6750, 10_000, 10_000]);
+}
+
+#[test]
 fn rejected_lane_is_paused_and_the_others_continue() {
     // The first rejection pauses `rest` until 303ms, and the second doesn't extend the pause.
     // Meanwhile, an ack lets `critical` send another batch.
