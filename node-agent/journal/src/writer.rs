@@ -337,6 +337,13 @@ impl Writer {
                 reasons.map(|reason| gap(micros(now()), reason)),
             ));
         }
+
+        // An idle host writes nothing else that would show that the disk has recovered.
+        if self.write_error.is_some() && round_at >= self.next_gap_at {
+            self.next_gap_at = round_at + GAP_INTERVAL;
+            let gap = self.gap_for_write_error();
+            self.write_error = self.store.append(gap.as_slice()).err();
+        }
     }
 
     /// Writes entries to disk and offers them to the follower.
