@@ -481,8 +481,8 @@ pub(super) struct RawBackup {
     /// Number of backups to keep, such as 14, or their maximum age, such as 30d. Default: 14.
     #[schemars(extend("type" = ["string", "integer"]))]
     pub(super) keep: Option<Located<String>>,
-    /// Whether to also back up the alert history incrementally to the `history` subdirectory of
-    /// `directory`. Default: false.
+    /// Whether to also back up the alert history incrementally to a `NAME.history` directory next
+    /// to each backup. Default: false.
     #[serde(default)]
     pub(super) include_history: bool,
 }

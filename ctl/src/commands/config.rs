@@ -206,6 +206,7 @@ async fn rollback(
         text: fetch(client, Some(version)).await?.text,
         file: format!("version {version}"),
     };
+    message("note: secrets keep their current values; rotate one with `config add-secret`");
     submit(client, &edit, review, output).await
 }
 
