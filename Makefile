@@ -170,7 +170,7 @@ test-lineage: ## check that incidents list and stop implants, however they were 
 	dev/as-root.sh /usr/bin/python3 -B dev/lab/lineage.py
 
 # A debug build can't keep up with these tests, and drops events.
-test-workloads test-disguises bench-detection: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/measure
+test-workloads test-disguises bench-detection bench-noise: export TIERCEL_BIN_DIR ?= $(CURDIR)/target/measure
 
 test-workloads: ## check that benign workloads on disposable hosts cause no false positives; MINUTES=60 loops them (uses sudo)
 	@dev/setup.sh detection
@@ -225,6 +225,11 @@ bench-detection: ## score the built-in rules and Falco's rules against the Atomi
 	@dev/setup.sh detection
 	$(CARGO) build --locked --profile measure -p tiercel-agent
 	/usr/bin/python3 -B dev/detection/atomics.py "$$ATOMICS" $(addprefix --falco-rules ,$(wildcard $(TIERCEL_COMPAT_DIR)/rules))
+
+bench-noise: ## count the threads and pages that an ordinary fleet causes in six simulated days; BENCH_ARGS=--verbose lists them (uses sudo)
+	@dev/setup.sh noise
+	$(CARGO) build --locked --profile measure $(BINARIES)
+	dev/as-root.sh /usr/bin/python3 -B dev/detection/fleet.py $(BENCH_ARGS)
 
 bench-load: ## count dropped events under heavy load, and time a critical alert during a flood
 	@dev/setup.sh build

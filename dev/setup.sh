@@ -5,8 +5,8 @@
 # New services stay disabled, existing ones are not restarted, no package is removed, and the
 # default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
-#   setup.sh build|cross|test|test-all|lab|ansible|detection|docs|packages|release|test-packages|
-#            cluster|publish|kernels|fuzz|check|bench|bench-sensor
+#   setup.sh build|cross|test|test-all|lab|ansible|detection|noise|docs|packages|release|
+#            test-packages|cluster|publish|kernels|fuzz|check|bench|bench-sensor
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -140,7 +140,7 @@ need_packages() {
     need openssl openssl
     need systemd-nspawn systemd-container
   fi
-  if [[ $task =~ ^(lab|ansible|detection|test|test-all)$ ]]; then
+  if [[ $task =~ ^(lab|ansible|detection|noise|test|test-all)$ ]]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
@@ -152,7 +152,11 @@ need_packages() {
     need python3 python3
     need socat socat
   fi
-  if [ "$task" = detection ]; then
+  if [ "$task" = noise ]; then
+    need curl curl
+    [ -n "$(find /usr/lib -path '*/faketime/libfaketime.so.1' -print -quit)" ] || missing+=(libfaketime)
+  fi
+  if [ "$task" = detection ] || [ "$task" = noise ]; then
     need systemd-nspawn systemd-container
     need ip iproute2
     need pgrep procps
@@ -641,6 +645,7 @@ case $task in
   cross) need_rust_for_arm64 ;;
   lab | ansible) need_images lab ;;
   detection) need_images detection debian-13 ;;
+  noise) need_images detection boto3 ;;
   kernels)
     need_qemu qemu-system-x86 qemu-system-x86_64
     if boots_arm64; then need_qemu qemu-system-arm qemu-system-aarch64; fi
@@ -701,7 +706,7 @@ case $task in
     need_ruff
     need_web_packages
     ;;
-  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, ansible, detection, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, ansible, detection, noise, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
 esac
 
 run_plan

@@ -50,15 +50,17 @@ class RuleSet:
 class Host:
     """A running test host. Use `boot` to get one."""
 
-    def __init__(self, directory, init_pid):
+    def __init__(self, directory, name, address, init_pid):
         self.directory = directory
+        self.name = name
+        self.address = address
         self.root = Path(f"/proc/{init_pid}/root")
         self.rule_sets = []
 
     def run(self, script):
         """Runs a Bash script as root, outside any login. Returns the completed process."""
         command = ["env", "LANG=C.UTF-8", "bash", "-ec", f"cd; {script}"]
-        return run_with_timeout([LAUNCHER, self.directory, "run", HOSTNAME, *command])
+        return run_with_timeout([LAUNCHER, self.directory, "run", self.name, *command])
 
     def must_run(self, script):
         result = self.run(script)
@@ -71,7 +73,8 @@ class Host:
         detached = (
             f"({command}) </dev/null >/run/output 2>&1; status=$?; cat /run/output; exit $status"
         )
-        return run_with_timeout([LAUNCHER, self.directory, "login", f"root@{ADDRESS}", detached])
+        destination = f"root@{self.address}"
+        return run_with_timeout([LAUNCHER, self.directory, "login", destination, detached])
 
     def write(self, path, text):
         file = self.root / path.lstrip("/")
@@ -175,17 +178,23 @@ def boot(image, downloads, options=()):
             "serve", "internet", sys.executable, HERE / "internet.py", directory, downloads
         )
 
-        run_launcher("add", HOSTNAME, image, ADDRESS)
-        run_launcher("boot", HOSTNAME, f"--bind-ro={AGENT}:/usr/bin/tiercel-agent", *options)
-        host = Host(directory, int(run_launcher("pid", HOSTNAME)))
-
-        host.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
-        host.write("/root/.ssh/authorized_keys", (directory / "keys/login.pub").read_text())
-        with open(host.root / "etc/ssl/certs/ca-certificates.crt", "a") as ca_bundle:
-            ca_bundle.write((directory / "internet.pem").read_text())
-        yield host
+        yield add_host(directory, HOSTNAME, ADDRESS, image, options)
     finally:
         run_launcher("destroy")
+
+
+def add_host(directory, name, address, image, options):
+    """Boots a host on the network that `boot` created in `directory`."""
+    must_run(LAUNCHER, directory, "add", name, image, address)
+    agent = f"--bind-ro={AGENT}:/usr/bin/tiercel-agent"
+    must_run(LAUNCHER, directory, "boot", name, agent, *options)
+    host = Host(directory, name, address, int(must_run(LAUNCHER, directory, "pid", name)))
+
+    host.write("/etc/resolv.conf", f"nameserver {GATEWAY}\n")
+    host.write("/root/.ssh/authorized_keys", (directory / "keys/login.pub").read_text())
+    with open(host.root / "etc/ssl/certs/ca-certificates.crt", "a") as ca_bundle:
+        ca_bundle.write((directory / "internet.pem").read_text())
+    return host
 
 
 def create_certificate(directory):
