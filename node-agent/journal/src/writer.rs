@@ -434,16 +434,14 @@ impl Writer {
             return;
         }
 
-        // A failed save is retried a second later.
+        // A failed save loses nothing, and its retry a second later renews the warning.
         let json = serde_json::to_vec(&progress).expect("progress should serialize to JSON");
         let save = |()| write_atomically(&self.progress_path(), &json, Durability::Cached);
         match self.store.reader().check_format().and_then(save) {
             Ok(()) => self.saved_progress = progress,
-            Err(error) => components().warn(
-                Check::Journal,
-                &self.describe_error(&error),
-                LOSS_WARNING_DURATION,
-            ),
+            Err(error) => {
+                components().warn(Check::Journal, &self.describe_error(&error), GAP_INTERVAL);
+            }
         }
     }
 
