@@ -1,14 +1,15 @@
 //! Sends the watchdog, a periodic notification to an external dead man's switch. The watchdog is
 //! delivered like any other notification, so it stops if there's no leader, no quorum or no
-//! member that can reach the receiver.
+//! member that can reach the receiver. It's also withheld while nobody could be told of a failure.
 
 use std::time::{Duration, Instant};
 
 use anyhow::Context as _;
 use tiercel_aggregator_config::Watchdog;
 use tiercel_alert::{InternalRule, Priority, Text};
+use tiercel_health::{Check, State};
 use tiercel_raft::Cluster;
-use tiercel_state::{Command, Sender, StoredAlert, Target, UnixMillis, internal_alert};
+use tiercel_state::{Audience, Command, Sender, StoredAlert, Target, UnixMillis, internal_alert};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error};
 
@@ -37,7 +38,7 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
                 continue;
             };
 
-            if sent_at.is_none_or(|at| at.elapsed() >= interval) {
+            if sent_at.is_none_or(|at| at.elapsed() >= interval) && !is_mute(&cluster, &parser) {
                 match send_watchdog(&cluster, &parser, &receiver).await {
                     Ok(()) => sent_at = Some(Instant::now()),
                     Err(error) => debug!(
@@ -48,6 +49,33 @@ pub fn start(cluster: Cluster, parser: Parser, stop: CancellationToken) {
             }
         }
     });
+}
+
+/// Returns whether an alert about a failure would be routed only to people whose receivers are
+/// failing.
+fn is_mute(cluster: &Cluster, parser: &Parser) -> bool {
+    let failure = internal_alert(
+        InternalRule::ComponentFailed,
+        Priority::Error,
+        "",
+        cluster.now(),
+    );
+    let Ok(failure) = parser.parse_alert(&failure, Sender::cluster()) else {
+        return false;
+    };
+
+    let checks = cluster.components().checks();
+    let is_failing = |target: &Target| {
+        let id = Check::Receiver.of(&target.receiver);
+        checks
+            .iter()
+            .any(|check| check.id == id && check.state == State::Failed)
+    };
+    let targets = failure.targets.iter();
+    let mut people = targets
+        .filter(|target| target.audience != Audience::Integrations)
+        .peekable();
+    people.peek().is_some() && people.all(is_failing)
 }
 
 async fn send_watchdog(cluster: &Cluster, parser: &Parser, receiver: &Text) -> anyhow::Result<()> {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 use tiercel_tests::harness::{
     Agent, AgentSetup, Cluster, ClusterSetup, Host, Pki, Scratch, WebhookReceiver, binary,
-    run_with_timeout, unshare_root_option, wait_for,
+    free_address, run_with_timeout, unshare_root_option, wait_for,
 };
 use tiercel_tls::{Role, TlsFiles};
 
@@ -120,6 +120,7 @@ impl Fleet {
         Agent::start_with(&self.scratch.join(directory), &setup, |config| {
             (config["node"], config["capture"]) =
                 (json!({"name": "web"}), json!({"source": "none"}));
+            config["kubernetes_audit"] = json!({"webhook": {"listen": free_address().unwrap()}});
             configure_uplink(&mut config["uplink"]);
         })
         .unwrap()

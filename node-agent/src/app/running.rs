@@ -11,12 +11,13 @@ use metrics_exporter_prometheus::PrometheusHandle;
 use tiercel_agent_capture::actor::{CaptureActor, SendProbe, StopCapture};
 use tiercel_agent_capture::{FIRST_PROBE_TIMEOUT, SharedCapabilities, Source};
 use tiercel_agent_host::clock::now;
-use tiercel_agent_host::health::{Check, report_problem};
+use tiercel_agent_host::health::{Check, components, report_problem};
 use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, StopReason};
 use tiercel_agent_journal::Journal;
 use tiercel_agent_response::ResponderHandle;
 use tiercel_agent_uplink::{ConnectionState, UplinkHandle};
 use tiercel_detection::OutputContext;
+use tiercel_health::State;
 use tokio::signal::unix::Signal;
 use tokio::time::Instant;
 use tracing::{error, info};
@@ -24,7 +25,7 @@ use tracing::{error, info};
 use super::parts::{Parts, RuleSources};
 use super::stop_cause::stop_cause;
 use super::supervision::Supervision;
-use crate::config::{Config, ConfigSource};
+use crate::config::{CaptureSource, Config, ConfigSource};
 use crate::detect::Statistics;
 use crate::detect::actor::{CaptureSubscription, DetectActor, Finish};
 use crate::kubernetes_audit::AuditInputs;
@@ -118,6 +119,10 @@ impl RunningAgent {
         )?;
         if config.kubernetes_audit.is_enabled() {
             supervision.add_health_probe(audit.health_probe());
+        } else if uplink.is_some() && matches!(config.capture.source, CaptureSource::Disabled) {
+            // Otherwise, the cluster would count this host as protected.
+            let reason = "the agent has no events; set `capture.source` or `kubernetes_audit`";
+            components().set(Check::Capture, State::Failed, reason);
         }
         if let Some((snapshots, metrics)) = config.snapshots.clone().zip(metrics) {
             status::start_snapshots(

@@ -99,7 +99,7 @@ fn power_off(site: &mut Site, host: &str) {
 
 type Loss = fn(&mut Site, &str);
 
-const LOSSES: [(&str, Loss); 11] = [
+const LOSSES: [(&str, Loss); 12] = [
     ("killed", |site, host| site.machine(host).cut_power()),
     ("frozen", |site, host| {
         site.machine(host).daemon().pause().unwrap();
@@ -116,6 +116,11 @@ const LOSSES: [(&str, Loss); 11] = [
     }),
     ("no-rules", |site, host| {
         site.machine(host).config["rules"]["overrides"] = json!([{"disable": {"rule": "*"}}]);
+        restart(site, host);
+    }),
+    ("no-events", |site, host| {
+        let config = &mut site.machine(host).config;
+        config.as_object_mut().unwrap().remove("kubernetes_audit");
         restart(site, host);
     }),
     ("corrupt-certificate", |site, host| {
@@ -177,7 +182,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
         }
     }
     site.add_agent("healthy");
-    site.run_until("tiercelctl cluster doctor || true", "23 of 23 hosts");
+    site.run_until("tiercelctl cluster doctor || true", "25 of 25 hosts");
 
     let node_names = ["plain-agentless-node", "silenced-agentless-node"];
     for name in node_names {
@@ -201,8 +206,8 @@ fn every_loss_of_protection_is_reported_and_resolved() {
     let mut unsilenced = lost.clone();
     unsilenced.retain(|host| !host.starts_with("silenced-"));
     expect_reports(&site, &unsilenced);
-    site.expect_warning("24 hosts unprotected");
-    site.run_until("tiercelctl cluster doctor || true", "1 of 25 hosts");
+    site.expect_warning("26 hosts unprotected");
+    site.run_until("tiercelctl cluster doctor || true", "1 of 27 hosts");
     assert_eq!(reported_hosts(&site), unsilenced);
 
     site.run("tiercelctl silence expire $(< silence)");
@@ -218,7 +223,7 @@ fn every_loss_of_protection_is_reported_and_resolved() {
             site.machine(&host).power_on();
         }
     }
-    site.run_until("tiercelctl cluster doctor || true", "23 of 23 hosts");
+    site.run_until("tiercelctl cluster doctor || true", "25 of 25 hosts");
     site.run_until(
         "tiercelctl incidents list --status open --limit 1000 -o json |
          jq -se 'map(select(.origin.kind == \"component\")) | if . == [] then true else error end'",
@@ -250,4 +255,27 @@ fn labels_exempt_only_nodes_that_never_had_an_agent() {
     }
     site.run_until("tiercelctl cluster doctor || true", "0 of 1 hosts");
     site.expect_agent("monitored", "stopped");
+}
+
+#[test]
+fn watchdog_stops_while_nobody_can_be_told() {
+    let Some(mut site) = Site::prepare(1, Value::Null) else {
+        return;
+    };
+    let config = &mut site.machine("m1").config;
+    let chat = json!({"name": "chat", "slack": {"url": "http://127.0.0.1:1/"}});
+    config["receivers"].as_array_mut().unwrap().push(chat);
+    config["route"] = json!({"receiver": "chat"});
+    config["watchdog"] = json!({"receiver": "hook", "interval": "1s"});
+    site.start_members();
+    site.expect_notification("watchdog");
+
+    site.add_agent("web");
+    site.raise_alert("web", "unheard");
+    site.wait("five seconds without a watchdog", || {
+        let count = site.receiver.deliveries().len();
+        thread::sleep(Duration::from_secs(5));
+        ensure!(site.receiver.deliveries().len() == count);
+        Ok(())
+    });
 }
