@@ -95,6 +95,8 @@ fn download_is_reported_once_however_it_reaches_the_interpreter() {
         ("./get s | cat > /dev/null; sh -c :", ""),
         ("./get s | sh -c 'cat > /dev/null'", ""),
         ("text=$(./get s); env true; sh -c :", ""),
+        (r#"text=$(./get s); sh -c : "$text""#, ""),
+        ("./get s | head -1; sh -c :", ""),
         ("./get t j; rm j; cp /usr/bin/true j; ./j", ""),
         ("./get s package-{1..9}; sh package-1", ""),
     ];

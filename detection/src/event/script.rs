@@ -86,13 +86,16 @@ const STDIN_PATHS: [&str; 4] = ["-", "/dev/stdin", "/dev/fd/0", "/proc/self/fd/0
 const WRAPPERS: [&str; 6] = ["sudo", "doas", "env", "nohup", "setsid", "xargs"];
 
 /// Shell syntax that runs the output of the command that follows.
-const EVALUATIONS: [&str; 6] = [
+const EVALUATIONS: [&str; 9] = [
     "eval \"$(",
     "eval $(",
     "eval \"`",
     "eval `",
     "source <(",
     ". <(",
+    " -c \"$(",
+    " -c \"`",
+    " -lc \"$(",
 ];
 
 /// Where a shell or interpreter gets its code.

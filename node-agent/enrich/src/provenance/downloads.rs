@@ -61,8 +61,6 @@ struct Flow {
     /// The marked files or, until the process carries a download, the last file that it opened.
     files: SmallVec<[FileKeys; 1]>,
     is_installer: bool,
-    /// The marked stdout of a shell's latest child. It passes to the shell's next command.
-    substitution: Option<FileKey>,
 }
 
 #[derive(Debug, Default)]
@@ -104,7 +102,7 @@ impl Downloads {
                 self.set_input(event.pid, self.stream_key(process, STDIN), false);
             }
             KernelEventData::Fork(fork) if fork.child_tid == fork.child_pid => {
-                self.fork(event.pid, fork.child_pid);
+                self.remove_flow(fork.child_pid);
             }
             KernelEventData::Exit(exit) if exit.last_thread => self.exit(process, processes),
             _ => {}
@@ -119,16 +117,9 @@ impl Downloads {
         host: &mut dyn Host,
     ) -> Option<Download> {
         let pid = process.key.pid;
-        let substitution = self.remove_flow(pid).and_then(|flow| flow.substitution);
+        self.remove_flow(pid);
         let code = process.code_source();
         if let Some(download) = self.take_program(process, code) {
-            return Some(download);
-        }
-
-        if code == Some(CodeSource::Inline)
-            && let Some(pipe) = substitution
-            && let Some(download) = self.take(pipe, DownloadChannel::Substitution)
-        {
             return Some(download);
         }
 
@@ -350,31 +341,8 @@ impl Downloads {
         }
     }
 
-    fn fork(&mut self, pid: u32, child_pid: u32) {
-        self.remove_flow(child_pid);
-        if let Some(pipe) = self
-            .flows
-            .get_mut(&pid)
-            .and_then(|flow| flow.substitution.take())
-        {
-            self.flows.entry(child_pid).or_default().substitution = Some(pipe);
-        }
-    }
-
     fn exit(&mut self, process: &Process, processes: &ProcessTable) {
-        let input = self
-            .remove_flow(process.key.pid)
-            .and_then(|flow| flow.input);
-        if let Some(shell) = parent(process, processes).filter(|parent| parent.is_shell()) {
-            // A pipe that another process reads is part of a pipeline, not a substitution.
-            let output = self.stream_key(process, STDOUT).filter(|output| {
-                self.marks.get(*output).is_some()
-                    && has_own_output_pipe(process, shell)
-                    && self.readers_of(*output).next().is_none()
-            });
-            let flow = self.flows.entry(shell.key.pid).or_default();
-            flow.substitution = output.or(flow.substitution.filter(|pipe| Some(*pipe) != input));
-        }
+        self.remove_flow(process.key.pid);
 
         if self.flows.len() > processes.len() + STALE_FLOWS_MAX {
             self.flows
@@ -396,12 +364,10 @@ impl Downloads {
         self.readers.extend(input.map(|input| (input, pid)));
     }
 
-    fn remove_flow(&mut self, pid: u32) -> Option<Flow> {
-        let flow = self.flows.remove(&pid)?;
-        if let Some(input) = flow.input {
+    fn remove_flow(&mut self, pid: u32) {
+        if let Some(input) = self.flows.remove(&pid).and_then(|flow| flow.input) {
             self.readers.remove(&(input, pid));
         }
-        Some(flow)
     }
 
     fn readers_of(&self, key: FileKey) -> impl Iterator<Item = u32> {
@@ -433,16 +399,11 @@ fn stream(process: &Process, number: usize) -> Option<(FdKind, &str)> {
     Some((*kind, name))
 }
 
-fn has_own_output_pipe(process: &Process, parent: &Process) -> bool {
-    let output = stream(process, STDOUT);
-    matches!(output, Some((FdKind::Pipe, _))) && output != stream(parent, STDOUT)
-}
-
 fn is_download_tool(process: &Process) -> bool {
     DOWNLOAD_TOOLS.contains(&&*process.real_name)
 }
 
-fn connected_address(call: &Network) -> Option<IpAddr> {
+pub(crate) fn connected_address(call: &Network) -> Option<IpAddr> {
     let socket = call.socket.as_ref()?;
     let Some(Address::Ip(address, port)) = socket.remote else {
         return None;
@@ -451,8 +412,8 @@ fn connected_address(call: &Network) -> Option<IpAddr> {
     (is_connect && socket.kind == SOCK_STREAM && port != DNS_PORT).then_some(address)
 }
 
-/// `eval "$(curl URL)"` makes the same syscalls as `text=$(curl URL)`, so only the shell's code can
-/// tell them apart.
+/// `eval "$(curl URL)"` and `sh -c "$(curl URL)"` make the same syscalls as `text=$(curl URL)` with
+/// an unrelated next command, so only the shell's code can tell them apart.
 fn is_evaluated_by_parent(
     process: &Process,
     processes: &ProcessTable,
