@@ -4,6 +4,7 @@
 //! The subject comes from the origin, and the verbs come from the alerts' output fields, so the
 //! sentence works for any rule.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
@@ -210,7 +211,11 @@ fn select_actions<'a>(alerts: &[&'a Alert]) -> Vec<Action<'a>> {
             }
         })
         .collect();
-    candidates.sort_by_key(|action| (action.alert.priority, action.kind));
+    // One user's requests may be unrelated, and a message is about the latest.
+    candidates.sort_by_key(|action| {
+        let request_time = (action.kind == ActionKind::Request).then_some(action.alert.time);
+        (action.alert.priority, action.kind, Reverse(request_time))
+    });
 
     let mut selected: Vec<Action<'_>> = Vec::new();
     for candidate in candidates {
@@ -468,6 +473,14 @@ mod tests {
             "ka.user.name": "kim", "ka.target.subresource": "exec",
             "ka.target.namespace": "shop", "ka.target.name": "cart-0",
         });
+        let mut earlier = exec.clone();
+        earlier["ka.target.name"] = json!("db-0");
+        check(
+            "k8s_audit",
+            &[earlier, exec.clone()],
+            "Kubernetes user kim asked to run a command in pod cart-0 in namespace shop.",
+        );
+
         let mut proxied = exec.clone();
         proxied["ka.impuser.name"] = json!("eve");
         check(
