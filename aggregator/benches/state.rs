@@ -159,6 +159,7 @@ fn alert(number: u64) -> StoredAlert {
             u128::from(number + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c835),
         ),
         spread_key: SpreadKey(u128::from(number)),
+        repeat_key: None,
         targets: [Target::ungrouped("hook")].into(),
         ..StoredAlert::new(&alert, sender, body)
     }

@@ -243,6 +243,31 @@ test_expected_session() {
   expect are_shadow_readers 'exec mallory,workload'
 }
 
+run_generated_pod() {
+  kubectl create -f - <<END
+{apiVersion: v1, kind: Pod, metadata: {generateName: runner-build-, namespace: billing}, spec: {restartPolicy: Never,
+  containers: [{name: build, image: "$(agent_image)", command: [sh, -c, "sleep 3; : >>/etc/gshadow; cat /etc/gshadow; sleep 3"]}]}}
+END
+}
+
+runner_reads_are() { # runner_reads_are OUTCOME COUNT
+  ctl alerts list --rule 'Sensitive file read*' --condition "outcome $1" --output json |
+    jq --slurp --exit-status --argjson count "$2" \
+      'map(select(.output_fields."k8s.pod.name" | startswith("runner-build-"))) | length == $count'
+}
+
+test_generated_names() {
+  step 'mark pods with generated names as expected, and silence the next one'
+  local ids
+  run_generated_pod
+  run_generated_pod
+  expect runner_reads_are '!= silenced' 2
+  ids=$(ctl incidents list --output json | jq --raw-output 'select(.origin.name == "billing/runner-build") | .id')
+  ctl incidents resolve $ids --classification benign --silence 30days
+  run_generated_pod
+  expect runner_reads_are '= silenced' 1
+}
+
 # Checks which origins have an open incident with an unsilenced read of /etc/shadow.
 are_shadow_readers() {
   load_incidents
@@ -278,6 +303,7 @@ test_incidents() {
   test_incident_details
   test_pod_response
   test_expected_session
+  test_generated_names
 
   kill "$chat_server"
   kubectl delete namespace store billing --wait=false

@@ -378,6 +378,7 @@ pub fn records(count: u64) -> Vec<Record> {
                 time_nanos: alert.time.0,
                 fingerprint: Fingerprint(0xfeed),
                 spread_key: SpreadKey(0xfeed),
+                repeat_key: None,
                 targets: Arc::from([Target::ungrouped("audit")]),
                 muted_by: None,
                 response: None,

@@ -134,6 +134,7 @@ fn write_counters(exposition: &mut Exposition, replicated: &ReplicatedCounters) 
             names::INHIBITION_SOURCES_DROPPED,
             counters.inhibition_sources_dropped,
         ),
+        (names::REPEATS_UNTRACKED, counters.repeats_untracked),
         (names::EXECS_EVICTED, counters.execs_evicted),
         (names::DEAD_LETTERS, replicated.dead_letters as u64),
         (names::AGENT_LIMIT_EXCEEDED, replicated.agent_limit_exceeded),

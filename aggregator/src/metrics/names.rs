@@ -98,6 +98,11 @@ pub(super) const INHIBITION_SOURCES_DROPPED: Family = counter(
     "tiercel_aggregator_inhibition_sources_dropped_total",
     "Inhibition source alerts ignored because their sender exceeded its quota (replicated).",
 );
+pub(super) const REPEATS_UNTRACKED: Family = counter(
+    "tiercel_aggregator_repeats_untracked_total",
+    "Notifications whose repeats will notify people again, because too many are being tracked \
+     (replicated).",
+);
 pub(super) const EXECS_EVICTED: Family = counter(
     "tiercel_aggregator_execs_evicted_total",
     "Exec sessions and requests that can no longer be matched because their sender reached a limit \

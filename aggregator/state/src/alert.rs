@@ -7,8 +7,8 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde::{Deserialize, Serialize};
 use tiercel_alert::{
-    Alert, Fingerprint, IncidentGroupKey, InternalRule, Origin, Priority, RaisedBy, SpreadKey,
-    Tactics, Text, Timestamp,
+    Alert, Fingerprint, IncidentGroupKey, InternalRule, Origin, Priority, RaisedBy, RepeatKey,
+    SpreadKey, Tactics, Text, Timestamp,
 };
 use tiercel_proto::response::Record;
 use tiercel_proto::{ConvertError, v1};
@@ -155,6 +155,9 @@ pub struct StoredAlert {
     /// Set if this is a component alert.
     #[serde(rename = "21")]
     pub outage: Option<Box<ReportedOutage>>,
+    /// Set if people need to hear of this activity only once while its incident group is unresolved.
+    #[serde(rename = "22")]
+    pub repeat_key: Option<RepeatKey>,
 }
 
 /// A receiver that an alert was routed to.
@@ -273,6 +276,7 @@ impl StoredAlert {
             response: None,
             exec: Exec::from_alert(alert).map(Box::new),
             outage: None,
+            repeat_key: identity.repeat_key,
         }
     }
 

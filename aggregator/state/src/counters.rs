@@ -65,6 +65,8 @@ pub struct Counters {
     pub overflowed: u64,
     /// Inhibition source alerts ignored because their sender was over quota.
     pub inhibition_sources_dropped: u64,
+    /// Notifications whose repeats will notify people again, because too many are being tracked.
+    pub repeats_untracked: u64,
     /// Exec sessions and requests evicted because their sender reached a limit.
     pub execs_evicted: u64,
 

@@ -3,7 +3,7 @@
 use tiercel_alert::{Alert, FieldValue, OMITTED_CONTENT, Text};
 use tiercel_panic::{contain, plant};
 
-use crate::event::{Container, Event};
+use crate::event::{Container, Event, ServerRole};
 use crate::field::{FieldId, Fields, origin_value};
 use crate::output_context::OutputContext;
 use crate::rule::Rule;
@@ -94,6 +94,11 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
         if let Some(container) = &event.process.container {
             add_container_fields(alert, container);
         }
+        let server = event.process.confirmed_server();
+        if let Some(server) = server.filter(|server| server.role == ServerRole::Command) {
+            let role = FieldValue::Text(server.role.name().into());
+            add_field(alert, FieldId::ProcServerRole, role);
+        }
     }
 
     if let Some(client) = event.process.server_client() {
@@ -111,7 +116,9 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
 
     let container = event.process.container.iter();
     let mut pod_objects = container.flat_map(|container| &*container.pod_objects);
-    if let Some(workload) = pod_objects.find(|object| object.is_workload) {
+    // A pod without an owner often has a generated name, which the cluster knows how to shorten.
+    if let Some(workload) = pod_objects.find(|object| object.is_workload && *object.kind != *"Pod")
+    {
         let kind = FieldValue::Text(workload.kind.clone());
         let name = FieldValue::Text(workload.name.clone());
         add_field(alert, FieldId::K8smetaWorkloadKind, kind);

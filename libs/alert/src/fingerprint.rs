@@ -18,7 +18,7 @@ use super::hash_input::HashInput;
 use super::normalize::{mask_hostname, mask_timestamps, normalize, words};
 use super::origin::truncate;
 use super::resource::without_random_suffix;
-use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Text};
+use super::{Alert, FieldValue, LIST_DEPTH_MAX, Origin, OriginKind, Priority, Text};
 
 /// The start of Linux's ephemeral port range (`net.ipv4.ip_local_port_range`).
 const EPHEMERAL_PORT_MIN: u64 = 32_768;
@@ -29,6 +29,11 @@ const EVENT_TYPE_ID_MAX: u64 = 99_999;
 /// Maximum JSON nesting depth. Deeper objects are treated as plain text, so their volatile members
 /// aren't excluded.
 const JSON_DEPTH_MAX: usize = 4;
+
+const IMAGE_FIELD: &str = "container.image.repository";
+
+/// The ATT&CK technique for disabling security tools, such as the agent.
+const TAMPERING_TAG: &str = "T1562.001";
 
 /// Identifies a finding. All alerts in a finding have the same fingerprint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -55,9 +60,15 @@ impl std::str::FromStr for Fingerprint {
 #[serde(transparent)]
 pub struct SpreadKey(pub u128);
 
+/// Identifies activity that recurs unattended: in one job or service on one host, or in any
+/// container of one image and namespace.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
+pub struct RepeatKey(pub u128);
+
 /// Identifies an incident group. Incidents from Kubernetes workloads are grouped if they started
-/// with the same activity. Other incidents are grouped if their origins differ only by host and
-/// they started with the same rule and program.
+/// with the same activity. Other incidents are grouped if they started with the same rule and
+/// program, and their origins differ only by host or are containers of the same image.
 ///
 /// A script can start any number of exec sessions, so a workload's sessions are grouped if they
 /// started with the same activity. Interactive sessions all start alike, and are never grouped.
@@ -76,6 +87,8 @@ pub struct Identity {
     pub fingerprint: Fingerprint,
     /// The resource-independent counterpart of `fingerprint`.
     pub spread_key: SpreadKey,
+    /// `None` if people must hear of every occurrence.
+    pub repeat_key: Option<RepeatKey>,
 }
 
 impl Alert {
@@ -155,19 +168,50 @@ impl Alert {
             }
         } else {
             let program = self.first_text(&["proc.exepath", "proc.name"]);
-            let mut group_input = origin_parts.host_independent_hash_input(sender_kind);
+            let mut group_input = origin_parts
+                .by_image(self.text(IMAGE_FIELD))
+                .host_independent_hash_input(sender_kind);
             group_input.push(&self.rule);
             group_input.push(program.unwrap_or_default());
             group_input.hash()
         };
 
+        let (fingerprint, spread_key) = (Fingerprint(location.hash()), SpreadKey(spread_key));
         Identity {
+            repeat_key: (is_from_agent_rule && self.may_be_routine())
+                .then(|| self.repeat_key(origin.kind, fingerprint, spread_key))
+                .flatten(),
             origin,
             incident_group: IncidentGroupKey(incident_group),
             resource: resource.into(),
-            fingerprint: Fingerprint(location.hash()),
-            spread_key: SpreadKey(spread_key),
+            fingerprint,
+            spread_key,
         }
+    }
+
+    fn may_be_routine(&self) -> bool {
+        !self.priority.is_at_least(Priority::Critical)
+            && self.text("proc.server.role") != Some("command")
+            && !self.tags.iter().any(|tag| **tag == *TAMPERING_TAG)
+    }
+
+    fn repeat_key(
+        &self,
+        origin: OriginKind,
+        fingerprint: Fingerprint,
+        spread_key: SpreadKey,
+    ) -> Option<RepeatKey> {
+        let is_container = matches!(origin, OriginKind::Workload | OriginKind::Container);
+        if is_container && let Some(image) = self.text(IMAGE_FIELD) {
+            let mut input = HashInput::default();
+            input.push(image);
+            input.push(self.pod().map_or("", |(namespace, _)| namespace));
+            input.bytes.extend(spread_key.0.to_le_bytes());
+            return Some(RepeatKey(input.hash()));
+        }
+
+        let is_unattended = is_container || matches!(origin, OriginKind::Job | OriginKind::Service);
+        is_unattended.then_some(RepeatKey(fingerprint.0))
     }
 }
 
@@ -467,6 +511,77 @@ mod tests {
             first.fingerprint == second.fingerprint,
             expect_equal,
             "{left} and {right}"
+        );
+    }
+
+    fn repeat_key(hostname: &str, priority: &str, fields: &Value) -> Option<RepeatKey> {
+        let alert = serde_json::json!({
+            "hostname": hostname, "rule": "r", "priority": priority, "source": "syscall",
+            "time": "2026-01-05T08:00:00Z", "output_fields": fields,
+        });
+        let alert = Alert::from_falco_json(&alert.to_string()).unwrap();
+        alert.identity("agent", "").repeat_key
+    }
+
+    #[test]
+    fn only_unattended_work_can_repeat() {
+        for (priority, fields, can_repeat) in [
+            ("Error", r#"{"origin.kind":"job"}"#, true),
+            ("Error", r#"{"origin.kind":"service"}"#, true),
+            ("Critical", r#"{"origin.kind":"job"}"#, false),
+            (
+                "Error",
+                r#"{"origin.kind":"login","container.image.repository":"a"}"#,
+                false,
+            ),
+            (
+                "Error",
+                r#"{"origin.kind":"exec","origin.name":"1"}"#,
+                false,
+            ),
+            (
+                "Error",
+                r#"{"origin.kind":"service","proc.server.role":"command"}"#,
+                false,
+            ),
+            ("Error", r#"{"proc.name":"cat"}"#, false),
+        ] {
+            let key = repeat_key("a", priority, &serde_json::from_str(fields).unwrap());
+            assert_eq!(key.is_some(), can_repeat, "{priority} {fields}");
+        }
+    }
+
+    #[test]
+    fn new_container_is_a_repeat_but_new_host_of_a_job_is_not() {
+        let in_pod = |hostname, namespace, pod, image, file| {
+            let fields = serde_json::json!({
+                "k8s.ns.name": namespace, "k8s.pod.name": pod,
+                "container.image.repository": image, "fd.name": file,
+            });
+            repeat_key(hostname, "Warning", &fields).unwrap()
+        };
+        let first = in_pod("n1", "ci", "job-aaaa1111", "builder", "/etc/one");
+        assert_eq!(
+            first,
+            in_pod("n2", "ci", "job-bbbb2222", "builder", "/etc/one")
+        );
+        assert_ne!(
+            first,
+            in_pod("n1", "shop", "job-aaaa1111", "builder", "/etc/one")
+        );
+        assert_ne!(
+            first,
+            in_pod("n1", "ci", "job-aaaa1111", "other", "/etc/one")
+        );
+        assert_ne!(
+            first,
+            in_pod("n1", "ci", "job-aaaa1111", "builder", "/etc/two")
+        );
+
+        let job = serde_json::json!({"origin.kind": "job"});
+        assert_ne!(
+            repeat_key("n1", "Warning", &job),
+            repeat_key("n2", "Warning", &job)
         );
     }
 

@@ -33,7 +33,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 pub use cluster::{CLUSTER_FIELD, split_cluster, with_cluster};
-pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, SpreadKey};
+pub use fingerprint::{Fingerprint, Identity, IncidentGroupKey, RepeatKey, SpreadKey};
 pub use internal_rule::{InternalRule, InternalRuleSpec, RaisedBy};
 pub use json::{AlertParseError, FalcoDocument, JsonKeys, LIST_DEPTH_MAX};
 pub use origin::{

@@ -166,6 +166,13 @@ impl<'a> OriginParts<'a> {
         Self { cluster, ..self }
     }
 
+    /// Names a container after its image, because a container's name may be new on every run.
+    pub(super) fn by_image(self, image: Option<&'a str>) -> Self {
+        let image = image.filter(|_| self.kind == OriginKind::Container);
+        let name = image.unwrap_or(self.name);
+        Self { name, ..self }
+    }
+
     /// Returns hash input that is the same for this origin on every host. The hostname is masked in
     /// `name` because a job's command often includes the hostname, as in `backup --to /srv/web-1`.
     pub(super) fn host_independent_hash_input(self, sender_kind: &str) -> HashInput {

@@ -403,6 +403,45 @@ async fn low_priority_alert_cannot_add_rule_to_silence() {
 }
 
 #[tokio::test]
+async fn silence_for_throwaway_containers_matches_the_next_run() {
+    let run = |name_field: &str, name: &str, changes: Value| {
+        let mut fields = json!({name_field: name, "container.image.repository": "ci/builder"});
+        if name_field == "k8s.pod.name" {
+            fields["k8s.ns.name"] = json!("ci");
+        }
+        alert(
+            1,
+            "node-1",
+            "Warning",
+            READ_RULE,
+            &with_changes(&fields, &changes),
+        )
+    };
+
+    for (field, names) in [
+        ("container.name", &["happy_turing"][..]),
+        ("container.name", &["job-4f2a9c", "job-b81e07"]),
+        ("k8s.pod.name", &["job-a0e1u3o8", "job-i1a3e0u7"]),
+    ] {
+        let mut scenario = Scenario::new();
+        scenario.post_from_falco(&Vec::from_iter(
+            names.iter().map(|name| run(field, name, json!({}))),
+        ));
+        let incidents = scenario.incidents(&[]).await;
+        assert_eq!(incidents.len(), names.len());
+        let proposal = propose(&scenario, &incidents, json!({})).await;
+
+        let matches = |changes| proposal_matches(&proposal, &run(field, "eager_bell", changes));
+        assert!(matches(json!({})), "{proposal:#}");
+        assert!(!matches(json!({"container.image.repository": "shop"})));
+        assert!(!matches(json!({"origin.kind": "exec"})));
+        assert!(!matches(
+            json!({"k8s.ns.name": "shop", "k8s.pod.name": "a"})
+        ));
+    }
+}
+
+#[tokio::test]
 async fn proposal_with_an_oversized_matcher_is_rejected() {
     let prefix = "x".repeat(4_200);
     let alerts =

@@ -90,6 +90,8 @@ impl State {
             }
         }
 
+        self.forget_repeats(removed.named.iter().filter_map(|entry| entry.incident));
+
         if removed.counted > 0 {
             self.cancellations = self.cancellations.wrapping_add(1);
         }

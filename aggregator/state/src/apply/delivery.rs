@@ -450,6 +450,8 @@ impl State {
         reason: FailureReason,
         error: Text,
     ) {
+        self.forget_repeats(entry.digest.incidents.keys().copied());
+
         // Only a rejection proves that the receiver did not accept the notification.
         entry.result_unknown |= reason != FailureReason::Rejected;
         *self.counters.failed.entry(reason).or_default() += 1;

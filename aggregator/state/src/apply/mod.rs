@@ -69,6 +69,7 @@ use crate::triage::decision::IncidentStatus;
 use crate::triage::incident::Incident;
 use crate::triage::incidents::Incidents;
 use crate::triage::recent_execs::RecentExecs;
+use crate::triage::repeats::Repeats;
 
 /// How often to remove old silences, incidents, agents and producers from the state.
 const EXPIRE_INTERVAL_MS: u64 = 3_600_000;
@@ -96,6 +97,7 @@ pub struct State {
     pub(crate) incidents: Incidents,
     containments: Containments,
     recent_execs: RecentExecs,
+    repeats: Repeats,
 
     // Suppression.
     pub(crate) silences: Silences,

@@ -17,6 +17,7 @@ use crate::suppress::rate_limits::RateLimited;
 use crate::triage::finding::{Finding, NotificationLogEntry, ReportedAlert};
 use crate::triage::incident::{Incident, Novelty};
 use crate::triage::incidents::TriagedAlert;
+use crate::triage::repeats::Report;
 
 /// The placeholder rule name for a rate-limit summary that covers several rules.
 static SHARED_SUMMARY_RULE: LazyLock<Text> = LazyLock::new(|| OTHER_RULES.into());
@@ -106,6 +107,17 @@ impl State {
             return None;
         }
 
+        // A second node's report counts only while the first one could still be a forgery.
+        let may_be_forged = |report: &Report| {
+            triaged.novelty == Novelty::SecondSender && report.incident == triaged.incident
+        };
+        let earlier = self.earlier_report(triaged, target);
+        if earlier.is_some_and(|report| !may_be_forged(&report)) {
+            return None;
+        }
+        let repeat_group = (target.audience.is_human() && incident.needs_decision())
+            .then_some(incident.incident_group);
+
         // Describe the finding for this receiver.
         let number = finding.alerts;
         let mut entry = DigestEntry::new(triaged.id, alert, self.now);
@@ -139,7 +151,26 @@ impl State {
         }
         let is_named = self.perform_action(action, receiver, subject, entry, policy, effects);
         self.log_notification(triaged, receiver, number, dedup_ms, is_named);
+        if let Some(group) = repeat_group.filter(|_| is_named) {
+            let is_recorded = self.repeats.record(group, triaged, receiver, self.now);
+            self.counters.repeats_untracked += u64::from(!is_recorded);
+        }
         Some(action)
+    }
+
+    /// Returns what the target has already heard of this activity, if its group is still unresolved.
+    fn earlier_report(&self, triaged: &TriagedAlert<'_>, target: &Target) -> Option<Report> {
+        triaged.alert.repeat_key?;
+        let group = self.incidents.get(triaged.incident)?.incident_group;
+        self.repeats
+            .get(group, triaged.alert, &target.receiver, self.now)
+    }
+
+    /// Makes the next alerts in these incidents' groups notify people again.
+    pub(super) fn forget_repeats(&mut self, incidents: impl Iterator<Item = AlertId>) {
+        for incident in incidents.filter_map(|id| self.incidents.get(id)) {
+            self.repeats.forget(incident.incident_group);
+        }
     }
 
     /// Chooses an action without regard to rate limits.
@@ -397,7 +428,11 @@ impl State {
         let finding = self
             .incidents
             .finding(triaged.incident, alert.fingerprint)?;
-        let reported = finding.last_reported?;
+        let Some(reported) = finding.last_reported else {
+            let mut targets = alert.targets.iter();
+            let earlier = targets.find_map(|target| self.earlier_report(triaged, target));
+            return Some(earlier?.alert);
+        };
 
         let has_receivers = !alert.targets.is_empty();
         let is_in_window = self.now.since_ms(reported.at) < policy.dedup_window_ms;

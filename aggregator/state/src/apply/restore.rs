@@ -13,6 +13,7 @@ use crate::suppress::inhibition::InhibitionSources;
 use crate::suppress::rate_limits::RateLimits;
 use crate::time::UnixMillis;
 use crate::triage::recent_execs::RecentExecs;
+use crate::triage::repeats::Repeats;
 
 /// Parameters for the new cluster.
 #[derive(Debug, Clone)]
@@ -67,6 +68,8 @@ impl State {
         // millisecond.
         self.last_direct_sequence = self.last_direct_sequence.max(self.now.0);
 
+        // Incidents may have been resolved since the backup.
+        self.repeats = Repeats::default();
         self.accounts.end_sessions();
         // Agent tokens may have been used or revoked since the backup.
         self.agent_tokens.revoke_all();

@@ -51,6 +51,7 @@ impl State {
                 self.announce_decision(&changed, effects)
             }
             Decision::Resolve(_) => {
+                self.forget_repeats(changed.iter().copied());
                 self.cancel_resolved(&changed);
                 self.announce_decision(&changed, effects);
             }
@@ -194,6 +195,8 @@ impl State {
     /// log.
     pub(super) fn sweep_incidents(&mut self, time: UnixMillis, effects: &mut Vec<Effect>) {
         let expired = BTreeSet::from_iter(self.incidents.sweep(time));
+        self.repeats.expire(time);
+        self.forget_repeats(expired.iter().copied());
         self.containments
             .retain_incidents(|id| self.incidents.get(id).is_some());
         if !expired.is_empty() {

@@ -89,7 +89,7 @@ fn commands() -> Vec<Command> {
         11 tick
         11 claim 11
         11 sent 11/1 G1
-        11 admit web-1 gen=1 seq=14 ssh/a->pager ssh/b->pager";
+        11 admit web-1 gen=1 seq=14 ssh/a->pager ssh/b->pager nightly/c->pager";
     let lines = script
         .lines()
         .map(str::trim)

@@ -14,6 +14,7 @@ mod outbox;
 mod pipeline;
 mod properties;
 mod quotas;
+mod repeats;
 mod responses;
 mod silences;
 mod updates;
@@ -25,8 +26,8 @@ use bytes::Bytes;
 use expect_test::Expect;
 use prost::Message as _;
 use tiercel_alert::{
-    Alert, Fingerprint, IncidentGroupKey, OriginKey, OriginKind, Priority, SpreadKey, Tactics,
-    Timestamp,
+    Alert, Fingerprint, IncidentGroupKey, OriginKey, OriginKind, Priority, RepeatKey, SpreadKey,
+    Tactics, Timestamp,
 };
 use tiercel_proto::envelope::{Generation, Lane, Sequence, SpoolId};
 use tiercel_proto::v1;
@@ -464,6 +465,7 @@ fn item(word: &str) -> Item {
 /// * The origin is named `ORIGIN`, or `ORIGIN+HOST` if a host is given. `ORIGIN` defaults to the
 ///   finding's name, which gives each finding its own incident.
 /// * `+=HOST` leaves the host out of the origin and finding, as with workload replicas.
+/// * An `ORIGIN` that starts with `nightly` is unattended work, whose repeats people don't hear of.
 ///
 /// `receivers` is a comma-separated list, `none` for no route, or `muted` for a muted route.
 fn alert(notation: &str, receivers: &str) -> StoredAlert {
@@ -528,6 +530,9 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
         tactics: Tactics::default(),
         is_recovery: false,
         outage: None,
+        repeat_key: origin
+            .starts_with("nightly")
+            .then(|| RepeatKey(hash(&format!("{origin_name}/{activity}")))),
         fingerprint: Fingerprint(hash(&format!("{origin_name}/{activity}"))),
         spread_key: SpreadKey(hash(&format!("{origin}/{activity}"))),
         targets: receivers

@@ -231,6 +231,7 @@ impl Incidents {
             incident_group: IncidentGroupKey(origin.key.0),
             fingerprint: Fingerprint(fingerprint),
             spread_key: SpreadKey(fingerprint),
+            repeat_key: None,
             origin,
             ..alert.clone()
         })

@@ -6,3 +6,4 @@ pub(crate) mod finding;
 pub(crate) mod incident;
 pub(crate) mod incidents;
 pub(crate) mod recent_execs;
+pub(crate) mod repeats;

@@ -59,11 +59,8 @@ const NAMESPACE: [&str; 2] = ["k8s.ns.name", "k8smeta.ns.name"];
 const POD: [&str; 2] = ["k8s.pod.name", "k8smeta.pod.name"];
 const AUDIT_POD: [&str; 3] = ["ka.target.pod.name", "ka.target.name", "ka.resp.name"];
 const PROGRAM: [&str; 2] = ["proc.exepath", "proc.name"];
-const CONTAINER: [&str; 3] = [
-    "container.name",
-    "container.image.repository",
-    "container.id",
-];
+const IMAGE: &str = "container.image.repository";
+const CONTAINER: [&str; 3] = ["container.name", IMAGE, "container.id"];
 
 /// The audit event fields that say who made a request, where, and for what.
 const AUDIT_REQUEST: [&str; 6] = [
@@ -102,6 +99,9 @@ struct Selector {
     /// The field that identifies the program, if the silence must be limited to specific programs.
     program_field: Option<&'static str>,
 }
+
+/// Builds the selector for an alert from an origin of the given kind.
+type Select = fn(OriginKind, &Variant) -> Option<Selector>;
 
 /// A summary of the alerts in an incident that share a selector.
 #[derive(Debug, Default)]
@@ -170,7 +170,7 @@ pub(crate) async fn covering_matchers(
 
     let incident = Arc::clone(incident);
     let derive_all = move || {
-        let by_selector = group_by_selector(&incident, &variants)?;
+        let by_selector = group_by_selector(&incident, &variants, Selector::new)?;
         if by_selector.len() > SILENCES_MAX {
             return Err(rejected(format!(
                 "the incident needs more than {SILENCES_MAX} silences"
@@ -371,6 +371,7 @@ async fn read_variants(
 fn group_by_selector(
     incident: &Incident,
     variants: &[Variant],
+    select: Select,
 ) -> Result<BTreeMap<Selector, Selection>, ApiError> {
     let origin = &incident.origin;
     let error = |reason: &str| rejected(format!("cannot silence {origin}: {reason}"));
@@ -387,7 +388,7 @@ fn group_by_selector(
 
     let mut by_selector: BTreeMap<Selector, Selection> = BTreeMap::new();
     for variant in variants {
-        let selector = Selector::new(origin.kind, variant)
+        let selector = select(origin.kind, variant)
             .ok_or_else(|| error("its alerts have no origin fields"))?;
         let program = selector
             .program_field
@@ -470,14 +471,11 @@ impl Selector {
                 exact_fields.push("origin.kind");
             }
             OriginKind::Container => {
-                // A container with a generated name is identified by its image. Even then, match on
-                // the name as well, because a named container from the same image is a different
-                // origin.
-                let is_named = alert.container() == alert.text("container.name");
-                exact_fields.extend(if is_named {
-                    &CONTAINER[..1]
-                } else {
-                    &CONTAINER[..]
+                exact_fields.extend(match alert.container() {
+                    name if name == alert.text("container.name") => &CONTAINER[..1],
+                    // The name was generated, and the next run will have another.
+                    image if image == alert.text(IMAGE) => &[IMAGE],
+                    _ => &CONTAINER[..],
                 });
                 exact_fields.extend(POD);
                 exact_fields.push("origin.kind");
@@ -503,20 +501,35 @@ impl Selector {
             predicates.push(any_of(AUDIT_IMAGE_LIST, &images));
         }
 
-        let equalities = exact_fields
-            .into_iter()
-            .chain([CLUSTER_FIELD, "source"])
-            .map(|field| Predicate {
-                field,
-                operator: "=",
-                value: variant.value(field).to_owned(),
-            });
-        predicates.extend(equalities);
+        predicates.extend(equalities(variant, exact_fields));
         Some(Self {
             predicates,
             program_field,
         })
     }
+
+    /// Selects every container of the alert's image in its namespace, whatever its name.
+    fn for_image(kind: OriginKind, variant: &Variant) -> Option<Self> {
+        let is_container = matches!(kind, OriginKind::Workload | OriginKind::Container);
+        if !is_container || variant.value(IMAGE).is_empty() {
+            return Self::new(kind, variant);
+        }
+        Some(Self {
+            predicates: equalities(variant, vec![IMAGE, "k8s.ns.name", "origin.kind"]),
+            program_field: None,
+        })
+    }
+}
+
+/// Returns predicates that require the variant's values for `fields`, its cluster and its source.
+fn equalities(variant: &Variant, fields: Vec<&'static str>) -> Vec<Predicate> {
+    let fields = fields.into_iter().chain([CLUSTER_FIELD, "source"]);
+    let equality = |field| Predicate {
+        field,
+        operator: "=",
+        value: variant.value(field).to_owned(),
+    };
+    fields.map(equality).collect()
 }
 
 /// Returns the fields up to and including the first one that has a value in the alert, or all of
@@ -622,12 +635,23 @@ impl Activity {
             );
         }
 
+        // Containers and pods with different names can still have an image in common.
+        let first_name = incidents.first().map(|incident| &incident.origin.name);
+        let has_one_name = incidents
+            .iter()
+            .all(|incident| Some(&incident.origin.name) == first_name);
+        let select = if has_one_name {
+            Selector::new
+        } else {
+            Selector::for_image
+        };
+
         // A job's name is its command, which often includes the hostname, and each exec session
         // has its own name. Collect the names separately so that the incidents can be merged.
         let mut names = BTreeSet::new();
         let mut combined: Option<Self> = None;
         for (incident, variants) in by_origin.into_values() {
-            let mut activity = Self::for_origin(incident, &variants)?;
+            let mut activity = Self::for_origin(incident, &variants, select)?;
             if matches!(
                 incident.origin.kind,
                 OriginKind::Job | OriginKind::ExecSession
@@ -650,8 +674,12 @@ impl Activity {
         Ok(combined)
     }
 
-    fn for_origin(incident: &Incident, variants: &[Variant]) -> Result<Self, ApiError> {
-        let by_selector = group_by_selector(incident, variants)?;
+    fn for_origin(
+        incident: &Incident,
+        variants: &[Variant],
+        select: Select,
+    ) -> Result<Self, ApiError> {
+        let by_selector = group_by_selector(incident, variants, select)?;
         let has_other_selectors = by_selector.len() > 1;
         let (selector, selection) = by_selector
             .into_iter()
