@@ -227,6 +227,8 @@ pub struct Process {
     pub pid_namespace_started_at: Timestamp,
     /// Like `pid_namespace_started_at`, but ignores namespaces created inside the container.
     pub container_started_at: Timestamp,
+    /// Whether the container's entrypoint called for this program. See [`Self::is_entrypoint`].
+    pub descends_from_entrypoint: bool,
     /// Inode number of the PID namespace.
     pub pid_namespace: u32,
     /// Inode number of the mount namespace.
@@ -299,6 +301,16 @@ impl Process {
         self.server
             .as_ref()
             .filter(|server| !server.is_tentative || self.user.id != 0)
+    }
+
+    /// Returns whether the process is a container's startup script or one of its tools, as opposed
+    /// to the application that the script starts (`proc.is_entrypoint`).
+    pub fn is_entrypoint(&self) -> bool {
+        let is_tool = || {
+            let is_named_program = self.script.is_some() || !self.is_interpreter();
+            is_named_program && tiercel_linux::is_command(self.program())
+        };
+        self.descends_from_entrypoint && (self.is_shell() || is_tool())
     }
 
     /// Returns the address of the client that this command was run for (`proc.server.client`).

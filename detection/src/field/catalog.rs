@@ -51,7 +51,10 @@ impl FieldId {
     pub fn describes_trust(self) -> bool {
         matches!(
             self,
-            Self::ProcIsInstalled | Self::ProcTrustedProgram | Self::ProcTrustedLineage
+            Self::ProcIsEntrypoint
+                | Self::ProcIsInstalled
+                | Self::ProcTrustedProgram
+                | Self::ProcTrustedLineage
         )
     }
 
@@ -190,7 +193,6 @@ fields! {
     ContainerStartTs "container.start_ts": Container AbsoluteTime "ABSTIME" None [] "start time of the PID namespace's init process, in nanoseconds since the epoch";
     ContainerType "container.type": Container Text "CHARBUF" None [] "container engine (docker, podman, cri-o, containerd, lxc, ...), or `host` outside a \
          container";
-    ContainerUptime "container.uptime": Container RelativeTime "RELTIME" None [] "like container.duration, but a process can't reset it by creating a PID namespace";
     DnsAddresses "dns.addresses": Dns Text "CHARBUF" None [LIST] "IPv4 and IPv6 addresses in the answer, including those reached through a CNAME";
     DnsDomain "dns.domain": Dns Text "CHARBUF" None [] "last two labels of dns.name, or the last three under a suffix such as co.uk";
     DnsIsRepeated "dns.is_repeated": Dns Bool "BOOL" None [] "whether another process queried the same name in the previous 10 seconds, as happens \
@@ -426,8 +428,8 @@ fields! {
     K8smetaSvcName "k8smeta.svc.name": Kubernetes Text "CHARBUF" None [LIST NOT_LIVE] "service names (from the Kubernetes metadata collector)";
     K8smetaSvcUid "k8smeta.svc.uid": Kubernetes Text "CHARBUF" None [LIST NOT_LIVE] "service UIDs (from the Kubernetes metadata collector)";
     K8smetaWorkloadKind "k8smeta.workload.kind": Kubernetes Text "CHARBUF" None [API] "kind of the pod's top-level owner, such as Deployment or CronJob, or Pod for a \
-         standalone pod; added to every alert";
-    K8smetaWorkloadName "k8smeta.workload.name": Kubernetes Text "CHARBUF" None [API] "name of the pod's top-level owner; added to every alert";
+         standalone pod; added to every alert if the pod has an owner";
+    K8smetaWorkloadName "k8smeta.workload.name": Kubernetes Text "CHARBUF" None [API] "name of the pod's top-level owner; added to every alert if the pod has one";
     KaAuditid "ka.auditid": KubernetesAudit Text "CHARBUF" None [] "request ID, shared by all stages of the request";
     KaAuthDecision "ka.auth.decision": KubernetesAudit Text "CHARBUF" None [] "whether the request was authorized: allow or forbid";
     KaAuthOpenshiftDecision "ka.auth.openshift.decision": KubernetesAudit Text "CHARBUF" None [] "OpenShift authentication decision";
@@ -594,6 +596,8 @@ fields! {
     ProcIsContainerHealthcheck "proc.is_container_healthcheck": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
     ProcIsContainerLivenessProbe "proc.is_container_liveness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
     ProcIsContainerReadinessProbe "proc.is_container_readiness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
+    ProcIsEntrypoint "proc.is_entrypoint": Process Bool "BOOL" None [] "whether the process is a container's startup script, or a command-line tool that the script runs \
+        and that hasn't used the network";
     ProcIsExeDeleted "proc.is_exe_deleted": Process Bool "BOOL" None [] "whether the executable was already unlinked when it was executed";
     ProcIsExeFromMemfd "proc.is_exe_from_memfd": Process Bool "BOOL" None [] "whether the executable is anonymous memory (memfd)";
     ProcIsExeLowerLayer "proc.is_exe_lower_layer": Process Bool "BOOL" None [] "whether the executable is in a lower overlay layer, meaning that it is part of the image";

@@ -63,6 +63,12 @@ pub fn is_packaged_program(path: &str) -> bool {
     ProgramDirectory::Packaged.contains(path) || path.starts_with("/etc/update-motd.d/")
 }
 
+/// Returns whether `path` is in a `bin` or `sbin` directory of installed software.
+pub fn is_command(path: &str) -> bool {
+    let directory = path.rsplit('/').nth(1);
+    matches!(directory, Some("bin" | "sbin")) && ProgramDirectory::AddOn.contains(path)
+}
+
 /// Returns whether `path` is in a temporary directory or only in memory.
 pub fn is_temporary_file(path: &str) -> bool {
     TEMPORARY_PREFIXES

@@ -11,6 +11,6 @@ mod persistence;
 mod program;
 
 pub use address::{Network, is_private_address};
-pub use directory::{ProgramDirectory, is_packaged_program, is_temporary_file};
+pub use directory::{ProgramDirectory, is_command, is_packaged_program, is_temporary_file};
 pub use persistence::{Persistence, is_unit_name};
 pub use program::{ContainerRuntime, SHELLS, may_be_shell};

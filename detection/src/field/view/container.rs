@@ -23,12 +23,6 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
                 view.event.time.0.saturating_sub(started_at),
             ));
         }
-        FieldId::ContainerUptime => {
-            let started_at = view.event.process.container_started_at.0;
-            return Some(Value::Unsigned(
-                view.event.time.0.saturating_sub(started_at),
-            ));
-        }
         _ => {}
     }
     match &view.event.process.container {
@@ -125,7 +119,7 @@ fn container_value<'a>(container: &'a Container, field: &FieldRef) -> Option<Val
             None => default_text(container),
         },
         // These don't depend on the container; see `value`.
-        FieldId::ContainerStartTs | FieldId::ContainerDuration | FieldId::ContainerUptime => None,
+        FieldId::ContainerStartTs | FieldId::ContainerDuration => None,
         other_fields!(Container) => None,
     }
 }

@@ -52,20 +52,22 @@ impl Enricher {
         self.identify_program(id, &executable);
     }
 
-    /// On a busy node, the runtime can start a container's entrypoint long after it created the
-    /// container. Call this while the process still has the runtime's identity.
-    pub(super) fn record_entrypoint_start(&mut self, id: ProcessInstance, now_ns: u64) {
-        let is_entrypoint = self.processes.get(id).is_some_and(|process| {
+    /// Records when a container's first program starts, which on a busy node can be long after the
+    /// runtime created the container. Returns whether this is that program. Call this while the
+    /// process still has the runtime's identity.
+    pub(super) fn record_container_start(&mut self, id: ProcessInstance, now_ns: u64) -> bool {
+        let is_first = self.processes.get(id).is_some_and(|process| {
             process.virtual_pid == 1
                 && process.exec_count == 1
                 && process.is_installed
                 && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)
         });
-        if is_entrypoint {
+        if is_first {
             let now = timestamp_or_zero(now_ns, self.boot_offset_ns);
             self.processes
                 .update(id, |process| process.container_started_at = now);
         }
+        is_first
     }
 
     pub(super) fn identify_scanned_program(&mut self, id: ProcessInstance, scan: &ScannedProcess) {

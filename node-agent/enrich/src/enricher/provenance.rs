@@ -12,7 +12,7 @@ use tiercel_detection::field::FieldId;
 use super::Enricher;
 use crate::parameters::pids_sharing_mounts;
 use crate::process::ProcessInstance;
-use crate::provenance::servers;
+use crate::provenance::{connected_address, servers};
 use crate::sockets::Listener;
 
 /// A copy of a program that does nothing is better described by its own name.
@@ -77,6 +77,17 @@ impl Enricher {
         {
             self.processes
                 .update(id, |process| servers::listen(process, listener));
+        }
+    }
+
+    /// A shell stays in the entrypoint, because scripts wait for ports with `/dev/tcp`.
+    pub(super) fn detect_end_of_entrypoint(&mut self, id: ProcessInstance, call: &Network) {
+        let process = self.processes.get(id);
+        if process.is_some_and(|process| process.descends_from_entrypoint && !process.is_shell())
+            && (connected_address(call).is_some() || Listener::from_call(call).is_some())
+        {
+            self.processes
+                .update(id, |process| process.descends_from_entrypoint = false);
         }
     }
 

@@ -18,7 +18,7 @@ use crate::parameters;
 use crate::process::ProcessInstance;
 use crate::process::privileges::Privileges;
 use crate::process::process_attributes::{self, AccountNames};
-use crate::provenance::servers;
+use crate::provenance::{entrypoint, servers};
 
 impl Enricher {
     /// Applies the effects of an event from process `id`, such as a new process, program, user or
@@ -40,7 +40,10 @@ impl Enricher {
             KernelEventData::Dns(_) => return,
             KernelEventData::Library(library) => self.check_library(id, library),
             KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
-            KernelEventData::Network(call) => self.detect_new_server(id, call),
+            KernelEventData::Network(call) => {
+                self.detect_new_server(id, call);
+                self.detect_end_of_entrypoint(id, call);
+            }
             KernelEventData::Path(call) if call.result >= 0 => self.change_directory(id, call),
             KernelEventData::Dup(Dup {
                 descriptors: Some(open),
@@ -124,6 +127,11 @@ impl Enricher {
         let needs_ancestors = current.is_some_and(|process| process.fork_chain.is_empty());
         let missed_creator = adoptive_parent.as_ref().filter(|_| needs_ancestors);
         let possible_server = self.possible_server(missed_creator.map_or(id, |_| parent));
+        let possible_entrypoint = self
+            .processes
+            .get(id)
+            .filter(|process| process.descends_from_entrypoint || task.virtual_pid == 1)
+            .cloned();
 
         let boot_offset_ns = self.boot_offset_ns;
         self.processes.update(id, |process| {
@@ -155,8 +163,14 @@ impl Enricher {
         self.update_container_entry(id, Sighting::Exec(exec));
 
         self.resolve_script(id);
-        self.record_entrypoint_start(id, now_ns);
+        let is_first = self.record_container_start(id, now_ns);
         self.identify_executed_program(id, exec);
+        if let Some(previous) = possible_entrypoint {
+            self.processes.update(id, |process| {
+                process.descends_from_entrypoint = (is_first || previous.descends_from_entrypoint)
+                    && entrypoint::includes(process, &previous, is_first);
+            });
+        }
         if let Some(previous) = possible_server {
             self.processes
                 .update(id, |process| servers::update_after_exec(process, &previous));

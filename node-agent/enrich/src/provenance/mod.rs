@@ -2,7 +2,8 @@
 //! they run downloaded content.
 
 mod downloads;
+pub(super) mod entrypoint;
 mod marks;
 pub(super) mod servers;
 
-pub(super) use downloads::Downloads;
+pub(super) use downloads::{Downloads, connected_address};

@@ -534,7 +534,7 @@ fn runc_init_is_recognized_without_its_exec() {
 }
 
 #[test]
-fn container_uptime_starts_at_the_first_program() {
+fn container_starts_at_the_first_program() {
     let mut enricher = enricher(&TestHost::default());
     let cgroup = format!("/docker/{CONTAINER_ID}");
     let mut runc = exec(200, 100, "runc");
