@@ -9,7 +9,7 @@
   override: {items: append}
 
 - list: backup_and_audit_jobs
-  items: [nightly-backup.timer]
+  items: [nightly-backup.timer, offsite.timer]
   override: {items: append}
 
 - list: backup_and_audit_programs

@@ -1,5 +1,6 @@
 # A scheduled job archives a database, uploads it to S3 with the account's AWS credentials, and
 # reports to a monitoring service.
+tolerated=Warning
 
 prepare() {
   mkdir -p /root/.aws /root/.config/rclone /srv/shop
