@@ -494,11 +494,12 @@ def find_exempted(host, silent, controls):
 
 
 def find_silent_worker_jobs(host):
-    """Runs WORKER_JOBS below a container's entrypoint, after its startup period."""
-    host.write("/srv/jobs", "\n".join(["sleep 16", *WORKER_JOBS, "true"]))
+    """Runs WORKER_JOBS in a worker that a container's entrypoint has just started."""
+    host.write("/srv/jobs", "\n".join(WORKER_JOBS))
+    host.write("/srv/worker.py", "import os\nfor job in open('/srv/jobs'): os.system(job)")
     host.must_run("rm -f /run/agent-0/alerts")
     host.start_agents([RuleSet("built-in", True, [], fields=FIELDS, config=AGENT_CONFIG)])
-    host.must_run(f"podman run {CONTAINER_OPTIONS} sh /srv/jobs")
+    host.must_run(f"podman run {CONTAINER_OPTIONS} sh -c 'python3 /srv/worker.py; true'")
 
     alerts = host.stop_agents()["built-in"]
     warnings = [
