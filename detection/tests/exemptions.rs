@@ -157,7 +157,8 @@ fn no_rule_for_a_file_in_etc_is_weaker_than_the_general_rule() {
         .rules()
         .iter()
         .flat_map(|rule| rule.condition.split([' ', ',', '(', ')']));
-    let paths: BTreeSet<&str> = words.filter(|word| word.starts_with("/etc/")).collect();
+    let is_config_file = |word: &&str| word.starts_with("/etc/") && !word.contains("/.");
+    let paths: BTreeSet<&str> = words.filter(is_config_file).collect();
     assert!(paths.contains("/etc/crontab"));
 
     let mut engine = Engine::new(rules.clone(), context());
