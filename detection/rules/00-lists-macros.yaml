@@ -11,7 +11,13 @@
 #     exceptions: [{name: backup, fields: proc.exepath, values: [/opt/backup/bin/backup-agent]}]
 #     override: {exceptions: append}
 #
-# Use the lists in 03-declarations.yaml to declare your automation, backups, audits and Kubernetes infrastructure.
+# Use the lists in 03-declarations.yaml to declare your automation, backups, builds and Kubernetes infrastructure.
+#
+# Each priority has one meaning:
+#
+#   Critical         Proof, such as a reverse shell or an escape, or two independent signals
+#   Error, Warning   Behavior that is rare in ordinary work for this kind of origin
+#   Notice           Behavior that is common in ordinary work, or a guess. Notices add up.
 #
 # Macros named expected_* match nothing by default. Override them to define exceptions. Process names are truncated to
 # 15 bytes, as they are in the kernel.
@@ -102,8 +108,13 @@
 - list: file_tree_tools
   items: [cp, mv, rm, rsync, rsnapshot, rdiff-backup, rclone, tar, bsdtar, cpio, unzip, unsquashfs, git, restic, borg, duplicity, podman, buildah, skopeo, umoci]
 
-- list: boot_image_builders
-  items: [/usr/sbin/mkinitramfs, /usr/sbin/update-initramfs, /usr/bin/dracut, /usr/sbin/grub-mkconfig, /usr/sbin/grub2-mkconfig, /usr/sbin/dkms]
+# Scripts that distributions ship to maintain the system. They run many ordinary tools.
+- list: maintenance_scripts
+  items: [
+    /usr/sbin/mkinitramfs, /usr/sbin/update-initramfs, /usr/bin/dracut, /usr/sbin/grub-mkconfig, /usr/sbin/grub2-mkconfig, /usr/sbin/dkms,
+    /usr/sbin/update-ca-certificates, /usr/sbin/logrotate, /usr/bin/logrotate, /usr/bin/etckeeper, /usr/sbin/needrestart, /usr/sbin/augenrules,
+    /usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent, /usr/lib/postfix/sbin/postfix-script, /usr/libexec/postfix/postfix-script
+    ]
 
 - list: debuggers
   items: [gdb, gdbserver, lldb, lldb-server, strace, ltrace, rr, dlv, perf, valgrind, sysdig, bpftrace, uftrace, apport, systemd-coredum, abrt-hook-ccpp, criu, drkonqi, crashpad_handle, jmap, jstack, py-spy, rbspy]
@@ -157,10 +168,6 @@
     /usr/lib/systemd/systemd-executor, /lib/systemd/systemd-executor,
     /x86_64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor, /aarch64-bottlerocket-linux-gnu/sys-root/usr/lib/systemd/systemd-executor
     ]
-
-# Build servers run arbitrary commands by design, so the rules about services don't apply to their accounts.
-- list: build_accounts
-  items: [jenkins, gitlab-runner, buildbot]
 
 # ---------------------------------------------------------------------------------------------------------------------
 # Directories and files
@@ -227,6 +234,10 @@
 - list: user_shell_startup_files
   items: [.bashrc, .bash_profile, .bash_login, .bash_logout, .bash_aliases, .profile, .zshrc, .zprofile, .zshenv, .zlogin, .zlogout, .cshrc, .tcshrc, .login, .kshrc, .inputrc, .xprofile, .pam_environment, config.fish]
 
+# How a mount of one of the host's own directories starts in container.mounts.
+- list: host_directory_mounts
+  items: ['",/:"', '",/etc:"', '",/root:"', '",/proc:"', '",/usr:"', '",/var/lib/kubelet:"']
+
 # Writing to one of these files makes the kernel run a program as root on the host, outside of all namespaces.
 - list: kernel_helper_files
   items: [/proc/sys/kernel/core_pattern, /proc/sys/kernel/modprobe, /proc/sys/kernel/hotplug, /sys/kernel/uevent_helper, /proc/sys/fs/binfmt_misc/register, /proc/sysrq-trigger]
@@ -284,7 +295,7 @@
 
 # A file or an entire directory was renamed or linked to fs.path.written.
 - macro: moved_into_place
-  condition: (file_renamed or hard_link_created or symbolic_link_created)
+  condition: (evt.type in (rename, renameat, renameat2, link, linkat, symlink, symlinkat) and succeeded)
 
 # Any operation that changes the contents of fs.path.written.
 - macro: file_written_or_replaced
@@ -315,13 +326,14 @@
 - macro: in_container
   condition: (container.id != host)
 
-# GKE nodes keep programs in /home/kubernetes/bin. On other systems a regular user could own that directory, so it's
-# trusted only for root processes.
+- macro: mounts_host_directory
+  condition: (concat(',', container.mounts) contains anyof (host_directory_mounts))
+
+# GKE nodes keep programs in /home/kubernetes/bin. Elsewhere a user could own it, so also check proc.is_installed.
 - macro: run_from_system_directory
   condition: >
     (proc.exepath pmatch (system_program_directories)
-     or (not in_container and proc.exepath pmatch (host_program_directories))
-     or (not in_container and user.uid = 0 and proc.exepath pmatch (/home/kubernetes/bin)))
+     or (not in_container and proc.exepath pmatch (host_program_directories, /home/kubernetes/bin)))
 
 - macro: is_shell
   condition: (proc.name in (shells) or proc.real_name in (shells))
@@ -340,126 +352,13 @@
 - macro: runs_inline_code
   condition: (is_interpreter and proc.args regex '(-[^ ]+ )*-[a-zA-Z]*[cer] .*' and not proc.script exists)
 
-# Attackers run these first, to find out whether an exploit worked.
-- macro: is_identity_check
-  condition: (proc.real_name = whoami or (proc.real_name = id and proc.args in ('', -a, id)))
-
 - macro: is_upload_command
   condition: >
     ((proc.real_name in (curl, wget) and proc.args regex '(.* )?(-[a-zA-Z]*T|--upload-file|--post-file|--body-file|[^ ]*@[-/.]|(-[a-zA-Z]*[dF]|--data[a-z-]*|--form|--json) ?([^ =]*=)?[@<]).*')
      or (proc.real_name in (relay_tools) and proc.stdin.type in (pipe, file) and not proc.stdin.name startswith /dev/))
-
-# Any user can run code as a rootless container tool, so these tools are trusted only to set up namespaces and to touch
-# images. A file in one of root's directories must be in an image, because the user can't access the real one.
-- macro: is_rootless_container_setup
-  condition: >
-    (user.uid != 0
-     and (evt.type in (mount, move_mount, open_tree, setns, unshare, clone, clone3, prctl)
-          or (thread.cap_effective contains CAP_DAC_OVERRIDE
-              and (fs.path.written pmatch (root_owned_directories) or fs.path.written contains /share/containers/storage/
-                   or (not fs.path.written exists and (fs.path.name pmatch (root_owned_directories) or fs.path.name contains /share/containers/storage/))))))
-
-# Unlike other containers, an image build step has no monitor process between it and the engine. Docker's classic
-# builder is the exception, and is recognized by the unnamed image that each step runs from.
-- macro: run_by_image_builder
-  condition: >
-    (((proc.trusted_lineage in (image_builders) or (proc.aexepath in (image_builders) and is_rootless_container_setup))
-      and not proc.aname in (conmon, conmonrs, containerd-shim))
-     or (container.type = docker and container.image startswith 'sha256:' and not k8s.pod.name exists and not container.labels contains com.docker.compose))
-
-# A container's entrypoint and its children, for the first 15 seconds and until they accept connections. Commands run
-# with "exec" are in another session, and a debug container is an exec session. A user who fakes a container by creating
-# namespaces has CAP_SYS_ADMIN in them.
-- macro: container_is_starting
-  condition: >
-    (in_container and container.uptime < 15000000000 and proc.sid = 1 and proc.tty = 0 and not proc.server.role exists and not origin.kind = exec
-     and (container.privileged = true or not thread.cap_effective contains CAP_SYS_ADMIN))
-
-# Variables such as PATH and PERL5OPT make a script run other code, so a running container's scripts aren't trusted. Use
-# this wherever an exemption names a script.
-- macro: scripts_are_trusted
-  condition: (not in_container or container_is_starting or run_by_image_builder)
-
-- macro: run_by_boot_image_builder
-  condition: (proc.trusted_lineage in (boot_image_builders) and scripts_are_trusted)
-
-# Use this with proc.real_name to exempt a program from a rule about something that already requires privileges.
-- macro: is_system_program
-  condition: >
-    (proc.is_installed = true and run_from_system_directory
-     and (not proc.script exists or (proc.script pmatch (system_program_directories, /etc) and scripts_are_trusted))
-     and (not proc.real_name in (scriptable_programs) or scripts_are_trusted or (proc.pvpid = 1 and proc.pexepath in (systemd_programs))))
-
-# Use this instead if any user could trigger the rule, because a user has full control over their own processes.
-- macro: is_trusted_program
-  condition: (is_system_program and proc.trusted_program exists)
 
 # A shell or interpreter that was given neither a script nor inline code.
 - macro: runs_code_from_stdin
   condition: >
     (((is_shell or basename(proc.exepath) in (shells)) and proc.args regex '([a-z]*sh( |$))?(([-+][a-bd-z]*|--[a-z]+|pipefail|/dev/stdin)( |$))*((-[a-z]*s|/dev/stdin)( .*)?)?')
      or (is_interpreter and proc.args regex '(-[BEISiuw]+( |$))*((-|/dev/stdin)( .*)?)?'))
-
-- macro: is_package_manager
-  condition: (proc.real_name in (package_managers) and is_trusted_program)
-
-# Pagers are excluded because they let the user run any command. In a container, new scripts and libraries aren't part of
-# the image. They can be trusted anyway, because starting the package manager there raises a warning of its own.
-- macro: run_by_package_manager
-  condition: >
-    ((is_package_manager
-      or proc.trusted_lineage in (package_manager_programs)
-      or (proc.trusted_lineage in (debian_package_managers) and proc.trusted_lineage pmatch (debian_package_scripts))
-      or (in_container and proc.trusted_lineage in (debian_package_managers)
-          and (proc.program pmatch (/usr/bin/dpkg, /var/lib/dpkg) or proc.aprogram pmatch (/usr/bin/dpkg-deb, /var/lib/dpkg))))
-     and not proc.aname in (less, more, pager))
-
-# Configuration management tools run arbitrary commands, so they're trusted in services and scheduled jobs but not in
-# login sessions or containers.
-- macro: run_by_configuration_manager
-  condition: >
-    (proc.trusted_lineage pmatch (configuration_manager_programs) and user.uid = 0 and not origin.kind = login and not in_container)
-
-# proc.exepath doesn't identify a runtime that has executed a private copy of itself.
-- macro: is_container_runtime
-  condition: >
-    (proc.real_name in (container_runtimes) and proc.is_installed = true
-     and (proc.trusted_program pmatch (system_program_directories, host_program_directories, /home/kubernetes/bin) or is_rootless_container_setup)
-     and (not in_container or proc.real_name in (low_level_runtimes) or container.privileged = true))
-
-# systemd 255 and later sets up each service in systemd-executor, whose process name starts out as a file descriptor
-# number.
-- macro: is_service_launcher
-  condition: >
-    (proc.exepath in (systemd_executor_programs)
-     and proc.is_installed = true and proc.aname = systemd
-     and proc.pexepath in (systemd_programs, systemd_executor_programs))
-
-# In a container, root can take any account name.
-- macro: is_build_account
-  condition: (user.name in (build_accounts) and not in_container)
-
-- macro: home_dotfile_changed
-  condition: >
-    (fs.path.written regex '(/proc/.*|(/[^/]+){0,2}|/var/(lib|spool|www)/[^/]+|/[^/]+/home/[^/]+)/[.].*'
-     or fs.path.removed regex '(/proc/.*|(/[^/]+){0,2}|/var/(lib|spool|www)/[^/]+|/[^/]+/home/[^/]+)/[.].*'
-     or fs.path.written startswith concat(user.homedir, '/.') or fs.path.removed startswith concat(user.homedir, '/.'))
-
-# Containers are excluded, because they can have the host's live files mounted anywhere.
-- macro: is_file_tree_tool
-  condition: (proc.real_name in (file_tree_tools) and is_system_program and not in_container)
-
-# A dotfile in a backup, a checkout or an unpacked image, where nothing reads it. A home directory can be anywhere, so
-# cp, mv and rm, which attackers use on live files, must also be working on a copy of /home, /root or /etc.
-- macro: dotfile_copy_changed
-  condition: >
-    (is_file_tree_tool and (fs.path.written contains /. or fs.path.removed contains /.) and not fs.path.written pmatch (/etc) and not home_dotfile_changed
-     and (not proc.real_name in (cp, mv, rm)
-          or fs.path.written regex '.+/(home|root|etc)/.*' or fs.path.removed regex '.+/(home|root|etc)/.*'))
-
-# A system account that can't log in.
-- macro: is_service_account
-  condition: (user.uid != 0 and (user.uid < 1000 or user.uid = 65534) and basename(user.shell) in (nologin, "false") and not is_build_account)
-
-- macro: is_agent
-  condition: (proc.real_name = tiercel-agent and proc.trusted_program exists)

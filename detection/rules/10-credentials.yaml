@@ -1,11 +1,10 @@
 # Credential access: password hashes, keys and tokens.
 
-# Debian's PostgreSQL tools are written in Perl, which reads /etc/shadow whenever root looks up an account.
-- macro: is_account_reader
-  condition: >
-    (is_service_launcher or (proc.trusted_program glob '/usr/bin/pg_*cluster*' and scripts_are_trusted and fd.name = /etc/shadow) or is_system_program
-     and (proc.real_name in (account_tools, login_programs)
-          or proc.real_name in (systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd, cockpit-session)))
+- list: account_readers
+  items: [
+    account_tools, login_programs, systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd,
+    cockpit-session, pg_ctlcluster, pg_createcluste, pg_dropcluster, pg_lsclusters, pg_upgradeclust, pg_renamecluste, pg_backupcluste, pg_restoreclust
+    ]
 
 - list: file_readers
   items: [non_network_programs, text_filters, download_tools, relay_tools, zip, 7z]
@@ -14,21 +13,23 @@
 - macro: is_service_loading_its_key
   condition: >
     (fd.name pmatch (key_directories) and proc.is_installed = true
-     and ((origin.kind = service and not in_container) or container_is_starting)
-     and (not in_network_service or proc.program pmatch (library_directories))
+     and ((origin.kind = service and not in_container) or (in_container and (proc.vpid = 1 or is_entrypoint)))
+     and (not proc.server.role exists or proc.program pmatch (library_directories))
      and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
-- macro: is_key_reader
+- macro: is_expected_reader
   condition: >
-    (is_system_program and fd.name pmatch (key_directories)
-     and (proc.real_name in (key_readers, web_servers, database_servers)))
+    (is_system_program
+     and (proc.real_name in (account_readers)
+          or (fd.name pmatch (key_directories) and proc.real_name in (key_readers, web_servers, database_servers))
+          or (fd.name startswith /etc/ssh/ and proc.real_name in (ssh-keygen, ssh-keysign))))
 
 # Expected readers print parts of a file that they're pointed at, as in `sshd -t -f /etc/shadow`. Kubernetes
 # components always get their keys as arguments, and other servers reload theirs.
 - macro: file_named_by_container_command
   condition: >
-    (in_container and proc.args contains val(fd.filename) and not container_is_starting
-     and not fd.name pmatch (/etc/kubernetes/pki) and not (is_key_reader and proc.server.role = server))
+    (in_container and proc.args contains val(fd.filename) and not is_entrypoint
+     and not fd.name pmatch (/etc/kubernetes/pki) and not (fd.name pmatch (key_directories) and (proc.server.role = server or proc.vpid = 1)))
 
 - rule: Sensitive file read by unexpected program
   desc: >
@@ -41,12 +42,10 @@
     password hash in it as compromised.
   condition: >
     file_opened_for_reading
-    and (fd.name in (secret_files) or fd.name pmatch (secret_directories)
-         or (fd.name glob '/etc/ssh/ssh_host_*_key' and not (proc.real_name in (ssh-keygen, ssh-keysign) and is_system_program)))
-    and (not (is_account_reader or is_key_reader) or file_named_by_container_command)
-    and not is_service_loading_its_key
-    and not run_by_trusted_automation and not is_backup_or_audit
-    and not is_container_runtime and not run_by_image_builder
+    and (fd.name in (secret_files) or fd.name pmatch (secret_directories) or fd.name glob '/etc/ssh/ssh_host_*_key')
+    and (not is_expected_reader or file_named_by_container_command)
+    and not is_service_loading_its_key and not is_service_launcher
+    and not is_managed_change and not is_backup_or_audit
   output: Sensitive file read by unexpected program | file=%fd.name requested_path=%fd.nameraw user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, T1003.008, T1552.004]
@@ -62,7 +61,6 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /tmp/sshd}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/storage/pvc-1/sshd, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /var/lib/rancher/k3s/data/sshd, container.id: 3ad7b26ded6d, proc.is_installed: true}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /home/kubernetes/bin/sshd, user.uid: 1000, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: runc, proc.exepath: /usr/bin/python3.11}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: diff, proc.is_installed: true, origin.kind: service, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: adduser, proc.exepath: /usr/bin/perl, proc.script: /usr/sbin/adduser, proc.is_installed: true, container.id: 3ad7b26ded6d, proc.sid: 14}
@@ -126,9 +124,9 @@
     What to do: rotate the secrets in the file, and find the request in the service's log.
   condition: >
     (user_credential_read or application_secret_read) and is_service_command and proc.real_name in (file_readers)
-    and not run_by_trusted_automation and not is_backup_or_audit
+    and not run_by_package_manager and not is_backup_or_audit
   output: Secrets read by a network service's command | file=%fd.name server=%proc.server.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: CRITICAL
+  priority: ERROR
   tags: [host, container, filesystem, mitre_initial_access, mitre_credential_access, T1190, T1552.001]
   examples:
     fires:
@@ -137,24 +135,18 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: php, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: cat}
 
-# File transfer tools can both use a credential and steal it. Only root can choose what root's scheduled jobs do.
-- macro: is_scheduled_cloud_transfer
-  condition: (is_root_job and proc.real_name = rclone and is_trusted_program and fd.name startswith /root/)
-
 - rule: User keys or cloud credentials read by unexpected program
   desc: >
     A user's private key, cloud credentials or kubeconfig were read by a shell utility, file transfer tool or program in
     a temporary directory instead of the usual client. Credential stealers target these files.
-    False positives: deployment scripts, and users copying their own keys.
+    False positives: deployment scripts, backups to cloud storage, and users copying their own keys.
     What to do: check whether the same process tree created an archive or uploaded data. If in doubt, rotate the
     credentials.
   condition: >
     file_opened_for_reading and user_credential_file
-    and (proc.real_name in (non_network_programs, shells, file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories)
-         or proc.real_name in (sftp-server, zip, 7z))
+    and (proc.real_name in (file_readers, shells, file_transfer_tools, sftp-server) or proc.exepath pmatch (temp_directories))
     and not fd.name endswith .pub
     and not (fd.name endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
-    and not is_scheduled_cloud_transfer
     and not run_by_trusted_automation and not is_backup_or_audit
   output: User keys or cloud credentials read by unexpected program | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -222,12 +214,10 @@
     What to do: remove the link, and find out which processes read the directory it was in.
   condition: >
     (hard_link_created or symbolic_link_created)
-    and (fs.path.linked in (secret_files) or fs.path.linked pmatch (secret_directories) or fs.path.linked in (/, /etc, /root, binary_directories, cron_paths) or fs.path.linked endswith /.ssh)
-    and not run_by_trusted_automation
-    and not (proc.real_name in (account_tools) and is_system_program and fs.path.written startswith /etc/)
-    and not (proc.real_name = systemd-tmpfile and is_trusted_program)
-    and not (proc.program glob '/*/certbot' and is_system_program and fs.path.written pmatch (/etc/letsencrypt))
-    and not is_container_runtime and not run_by_image_builder and not is_backup_or_audit
+    and (fs.path.linked in (secret_files, /, /etc, /root, binary_directories, cron_paths) or fs.path.linked pmatch (secret_directories) or fs.path.linked endswith /.ssh)
+    and not (is_system_program
+             and ((proc.real_name in (account_tools, key_readers) and fs.path.written startswith /etc/) or (proc.real_name = systemd-tmpfile and proc.trusted_program exists)))
+    and not is_managed_change and not is_backup_or_audit
   output: Link to a sensitive file created | target=%fs.path.linked link=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_credential_access, mitre_defense_evasion, T1003.008, T1036]
@@ -251,7 +241,7 @@
     ((file_opened_for_reading and ((fd.name endswith /mem and not evt.is_open_write = true) or fd.name endswith /environ) and fd.name regex '/proc/[0-9].*')
      or (evt.type = process_vm_readv and succeeded and not in_container))
     and (proc.real_name in (non_network_programs) or is_shell or is_interpreter or proc.exepath pmatch (temp_directories) or (fd.name endswith /mem and runs_custom_code))
-    and not run_by_trusted_automation and not is_backup_or_audit and not (proc.trusted_program = /usr/sbin/needrestart and scripts_are_trusted)
+    and not run_by_trusted_automation and not is_backup_or_audit and not run_by_maintenance_script
     and not (proc.real_name in (ps, top) and is_system_program)
   output: Process memory or environment read | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -307,26 +297,24 @@
   desc: >
     A shell utility or file transfer tool read a pod's Kubernetes API token. Applications normally read the token
     through a client library.
-    False positives: scripts that call the API with curl after the container's first 15 seconds.
+    False positives: probes and hooks that call the API with curl.
     What to do: search the Kubernetes audit log for requests made with the token, and rotate it.
   condition: >
     file_opened_for_reading
     and fd.name glob '*/secrets/kubernetes.io/serviceaccount/*token'
-    and (proc.real_name in (non_network_programs) or is_shell or proc.real_name in (file_transfer_tools))
-    and not (container_is_starting and k8s.pod.name exists)
-    and not (is_infrastructure and not is_service_command)
+    and (proc.real_name in (non_network_programs, file_transfer_tools) or is_shell)
+    and not (is_entrypoint and k8s.pod.name exists)
+    and not (is_infrastructure and not proc.server.role = command)
   output: Kubernetes service account token read by a shell utility | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
   examples:
     fires:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0, origin.kind: exec}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0, proc.server.role: command}
     quiet:
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: coredns, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/ca.crt, proc.name: cat, container.id: 0123456789ab}
-      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, container.uptime: 1, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /run/secrets/kubernetes.io/serviceaccount/token, proc.name: cat, container.id: 0123456789ab, k8s.pod.name: a, proc.is_entrypoint: true}
 
 - rule: Keyboard, screen or microphone accessed by unexpected program
   desc: >

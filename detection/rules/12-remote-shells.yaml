@@ -7,14 +7,11 @@
     (proc.trusted_lineage in (/usr/sbin/inetd, /usr/sbin/xinetd, /usr/bin/tcpserver)
      or (origin.kind = service and origin.name contains @ and (proc.script pmatch (system_program_directories) or proc.real_name in (discovery_commands, non_network_programs))))
 
-# munin-node answers each poll from a forked child that has the connection as its stdin and stdout.
-- macro: is_munin_node
-  condition: (origin.kind = service and origin.name = munin-node.service and user.uid = 0 and proc.program = /usr/sbin/munin-node)
-
-# Servers such as BusyBox's httpd answer each client from a forked child. If that child starts a shell, the next rule
-# reports it.
-- macro: is_image_server_answering_client
-  condition: (proc.is_installed = true and proc.server.role = server and fd.is_server = true and not origin.kind = exec)
+# Some servers answer each client from a forked child. If that child starts a shell, the next rule reports it.
+- macro: is_server_answering_client
+  condition: >
+    (proc.is_installed = true and proc.server.role = server and fd.is_server = true and not origin.kind = exec
+     and ((proc.script exists and proc.program pmatch (binary_directories)) or not (is_shell or is_interpreter or proc.real_name in (relay_tools))))
 
 - rule: Standard streams redirected to a network connection
   desc: >
@@ -27,11 +24,9 @@
   condition: >
     evt.type in (dup, dup2, dup3, fcntl) and (evt.type != fcntl or evt.arg.cmd contains F_DUPFD) and evt.rawres in (0, 1) and fd.typechar in ('4', '6')
     and proc.stdin.type in (ipv4, ipv6) and proc.stdout.type in (ipv4, ipv6)
-    and (is_shell or is_interpreter or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories)
-         or (in_container and not is_image_server_answering_client))
+    and (is_shell or is_interpreter or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories) or in_container)
     and not (proc.real_name in (sshd, sshd-session, in.telnetd, rsync, git-daemon) and is_system_program)
-    and not is_socket_activated
-    and not is_munin_node
+    and not is_socket_activated and not is_server_answering_client
   output: Standard streams redirected to a network connection | stream=%evt.rawres connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: CRITICAL
   tags: [host, container, network, process, mitre_execution, mitre_command_and_control, T1059.004, T1095]
@@ -72,14 +67,14 @@
 
 - rule: Interactive shell without a terminal
   desc: >
-    A shell is reading commands from a pipe or Unix socket. It either has the -i option, or was started by a relay tool
-    or from outside its container. This suggests that another process is feeding it a remote user's commands.
-    False positives: editors with a built-in shell, and scripts piped into "kubectl exec -i".
+    A shell is reading commands from a pipe or Unix socket, and either has the -i option or was started by a relay tool.
+    This suggests that another process is feeding it a remote user's commands.
+    False positives: editors with a built-in shell.
     What to do: find the process at the other end of the pipe, and check its network connections.
   condition: >
     program_started and is_shell and proc.stdin.type in (pipe, unix)
     and (proc.args regex '([a-z]*sh )?(--?[a-z]+ )*-[lps]*i[lps]*( -[lps]+)*'
-         or (proc.args in ('', -s, -l, shells) and (proc.pname in (relay_tools) or (in_container and proc.pname in (container_runtimes)))))
+         or (proc.args in ('', -s, -l, shells) and proc.pname in (relay_tools)))
   output: Interactive shell without a terminal | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, process, mitre_execution, T1059.004, T1609]
@@ -87,7 +82,6 @@
     fires:
       - {evt.type: execve, proc.name: sh, proc.args: -i, proc.stdin.type: pipe}
       - {evt.type: execve, proc.name: busybox, proc.real_name: sh, proc.args: sh -i, proc.stdin.type: unix}
-      - {evt.type: execve, proc.name: bash, proc.args: '', proc.stdin.type: pipe, proc.pname: runc, container.id: 0123456789ab}
     quiet:
       - {evt.type: execve, proc.name: bash, proc.args: -i, proc.stdin.type: file}
       - {evt.type: execve, proc.name: sh, proc.args: -c sed -i s/a/b/ x, proc.stdin.type: pipe}

@@ -9,7 +9,7 @@
           or proc.download.channel = pipe
           or (proc.download.is_public = true
               and (is_shell or basename(proc.exepath) in (shells) or proc.download.path pmatch (temp_directories))))
-     and not run_by_trusted_automation and not run_by_image_builder)
+     and not run_by_trusted_automation and not is_build)
 
 # A pipeline is complete when its last process starts, connects, or opens the pipe as its script.
 - macro: program_or_pipeline_started
@@ -19,7 +19,7 @@
   desc: >
     A service that accepts connections, or one of its descendants, ran code from the network. This is how attackers
     install malware after a command injection.
-    False positives: build servers and web terminals. Add a build server's account to build_accounts.
+    False positives: build servers and web terminals. Declare them as builds.
     What to do: find the request in the service's log, and get the URL from the download command.
   condition: program_or_pipeline_started and download_executed and in_network_service
   output: Downloaded code run by a network service | server=%proc.server.program via=%proc.download.channel file=%proc.download.path download=%proc.download.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]

@@ -22,17 +22,20 @@
 
 - rule: Interactive shell in a container
   desc: >
-    A shell was started in a container with a terminal attached. In production, this is either an operator or an
-    attacker.
-    False positives: operators using docker exec, and build containers. Add an exception for their images.
+    A shell in a container has a terminal, or reads its commands from outside the container. In production, this is
+    either an operator or an attacker.
+    False positives: operators using docker exec, and builds that you haven't declared.
     What to do: use the login user and the parent processes to find out who opened the shell.
-  condition: program_started and in_container and is_shell and proc.tty != 0
+  condition: >
+    program_started and in_container and is_shell and not in_build_container
+    and (proc.tty != 0 or (proc.stdin.type in (pipe, unix) and proc.args in ('', -s, -l, shells) and proc.pname in (container_runtimes)))
   output: Interactive shell in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, T1059.004, T1609]
   overlaps: [Terminal shell in container]
   examples:
     fires:
+      - {evt.type: execve, proc.name: bash, proc.args: '', proc.stdin.type: pipe, proc.pname: runc, container.id: 0123456789ab}
       - {evt.type: execve, proc.name: bash, proc.tty: 34816, container.id: 0123456789ab}
     quiet:
       - {evt.type: execve, proc.name: bash, proc.tty: 0, container.id: 0123456789ab}
@@ -70,18 +73,18 @@
       - {evt.type: execve, proc.vpid: 7, proc.name: sh, container.id: 0123456789ab, container.privileged: true}
       - {evt.type: execve, proc.vpid: 1, proc.name: systemd, container.id: host, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
 
+- list: runtime_sockets
+  items: [docker.sock, containerd.sock, crio.sock, podman.sock]
+
 - rule: Container started with a sensitive host mount
   desc: >
-    A container was started with access to the host's root directory, /etc, /root, /proc, kubelet directory or container
-    runtime socket. An attacker who controls the container controls the host.
+    A container was started with access to the host's root directory, /etc, /root, /proc, /usr, kubelet directory or
+    container runtime socket. An attacker who controls the container controls the host.
     False positives: node agents, including Tiercel's. Declare pods in infrastructure_images.
     What to do: review container.mounts in the alert, and check whether a narrower or read-only mount would be enough.
   condition: >
     container_entrypoint_started
-    and (container.mounts startswith '/:' or container.mounts contains ',/:' or container.mounts startswith '/etc:' or container.mounts contains ',/etc:'
-         or container.mounts startswith '/root:' or container.mounts contains ',/root:' or container.mounts startswith '/proc:' or container.mounts contains ',/proc:'
-         or container.mounts startswith '/var/lib/kubelet:' or container.mounts contains ',/var/lib/kubelet:' or container.mounts contains docker.sock or container.mounts contains containerd.sock
-         or container.mounts contains crio.sock)
+    and (mounts_host_directory or container.mounts contains anyof (runtime_sockets))
     and not is_infrastructure
   output: Container started with a sensitive host mount | mounts=%container.mounts user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
@@ -105,7 +108,7 @@
     Newer tools use move_mount, in which case the device and mount point appear only in the command line.
   condition: >
     evt.type in (mount, move_mount) and succeeded and in_container
-    and not is_container_runtime
+    and not is_container_tool
     and not (proc.real_name = systemd and is_trusted_program) and not is_service_launcher
     and not is_infrastructure
   output: File system mounted in a container | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -138,7 +141,7 @@
     evt.type in (mount, open_tree, move_mount) and succeeded
     and (evt.arg.dir glob '/proc/[0-9]*' or evt.arg.dev in (secret_files) or evt.arg.dir in (secret_files) or evt.arg.dev in (account_files) or evt.arg.dir in (account_files)
          or evt.arg.dir in (/etc/ld.so.preload, /etc/ld.so.cache, /etc/pam.d) or evt.arg.dir pmatch (/etc/tiercel, /var/lib/tiercel))
-    and not is_container_runtime
+    and not is_container_tool
     and not (proc.real_name in (systemd, snap-confine, bwrap) and is_system_program) and not is_service_launcher
   output: Sensitive path exposed or masked by a mount | device=%evt.arg.dev directory=%evt.arg.dir type=%evt.arg.type flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
@@ -207,8 +210,8 @@
     What to do: check which containers were created around the time of the alert.
   condition: >
     evt.type = connect and succeeded and fd.typechar = 'u'
-    and (fd.name contains docker.sock or fd.name contains containerd.sock or fd.name contains crio.sock or fd.name contains podman.sock)
-    and (in_container or is_shell or is_interpreter or proc.real_name in (file_transfer_tools) or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
+    and fd.name contains anyof (runtime_sockets)
+    and (in_container or is_shell or is_interpreter or proc.real_name in (file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories))
     and not is_container_runtime
     and not (is_infrastructure and not proc.real_name in (file_transfer_tools, relay_tools))
   output: Container runtime socket used by unexpected program | socket=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -267,11 +270,11 @@
   desc: >
     A container ran an executable from its writable layer instead of its image, which means that the file was added
     after the container started. This is typical of downloaded tools and malware.
-    False positives: containers that install packages or compile code at startup. Add an exception for their images.
+    False positives: builds that you haven't declared, and applications that install their own tools.
     What to do: save a copy of the file before the container is removed.
-  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not run_by_image_builder
+  condition: program_started and in_container and proc.is_exe_upper_layer = true and not run_by_package_manager and not is_build and not is_entrypoint
   output: New executable run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: ERROR
+  priority: WARNING
   tags: [container, process, mitre_execution, mitre_persistence, T1105, T1204]
   overlaps: [Drop and execute new binary in container]
   examples:
@@ -291,12 +294,12 @@
 
 - rule: Package manager or image builder started in a running container
   desc: >
-    After the container had finished starting, root ran a package manager, or someone ran an image builder. Attackers
-    install tools that the image lacks. Other rules trust these programs and what they run, so this may be the only alert.
-    False positives: build containers, and operators installing a debugging tool. Add an exception for their images.
+    Outside a container's entrypoint, root ran a package manager, or someone ran an image builder. Attackers install
+    tools that the image lacks. Other rules trust these programs and what they run, so this may be the only alert.
+    False positives: builds that you haven't declared, and operators installing a debugging tool.
     What to do: check which packages were installed, where they came from, and what their scripts did.
   condition: >
-    program_started and in_container and not container_is_starting
+    program_started and in_container and not is_entrypoint and not in_build_container
     and ((is_outermost_package_manager and not run_by_image_builder)
          or (proc.exepath in (image_builders) and not proc.pexepath in (image_builders)))
   output: Package manager or image builder started in a running container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
@@ -315,9 +318,9 @@
   desc: >
     A package manager was started in a running container. Software is normally installed or updated by rebuilding the
     image. Attackers install compilers and network tools that the image lacks.
-    False positives: build containers.
+    False positives: builds that you haven't declared.
     What to do: check which packages were installed and which of their programs were run.
-  condition: program_started and in_container and proc.real_name in (package_managers) and not proc.pname in (package_managers) and not run_by_image_builder
+  condition: program_started and in_container and proc.real_name in (package_managers) and not proc.pname in (package_managers) and not is_build and not is_entrypoint
   output: Package manager run in a container | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [container, process, mitre_execution, mitre_persistence, T1105]
@@ -333,10 +336,10 @@
   desc: >
     Data was decoded with base64, xxd or openssl in a container. Attackers encode commands in web requests and
     environment variables to evade filters and avoid quoting problems.
-    False positives: startup scripts that decode certificates from environment variables.
+    False positives: scripts that decode certificates from environment variables.
     What to do: review the parent's command line. The decoded payload usually runs as the parent's next child process.
   condition: >
-    program_started and in_container
+    program_started and in_container and not is_entrypoint and not is_build
     and ((proc.real_name in (base64, base32, basenc) and (proc.args startswith -d or proc.args contains ' -d' or proc.args startswith -D or proc.args contains --decode or proc.args startswith -i))
          or (proc.real_name = xxd and proc.args contains -r)
          or (proc.real_name = openssl and (proc.args contains 'base64 -d' or proc.args contains 'enc -d'))
@@ -368,7 +371,7 @@
     What to do: check which namespace was joined and what was run in it.
   condition: >
     evt.type = setns
-    and not is_container_runtime
+    and not is_container_tool
     and not (proc.real_name = nsenter and not in_container)
     and not (proc.real_name in (namespace_programs) and is_system_program)
     and not (proc.trusted_program pmatch (cni_directories) and not in_container)
@@ -401,9 +404,10 @@
     What to do: if the process is a shell or runs from a temporary directory, look for child processes running as root.
   condition: >
     evt.type in (unshare, clone, clone3) and succeeded and evt.arg.flags contains CLONE_NEWUSER
-    and not is_container_runtime and not is_service_launcher
-    and not (proc.real_name in (namespace_programs) and is_system_program and not in_container and not proc.real_name = unshare)
-    and not (proc.real_name in (systemd_namespace_helpers) and is_trusted_program and not in_container)
+    and not is_container_tool and not is_service_launcher
+    and not (is_system_program and not in_container
+             and ((proc.real_name in (namespace_programs) and not proc.real_name = unshare)
+                  or (proc.real_name in (systemd_namespace_helpers) and proc.trusted_program exists)))
   output: User namespace created by unexpected program | flags=%evt.arg.flags user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_privilege_escalation, T1068, T1611]

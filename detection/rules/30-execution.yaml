@@ -43,25 +43,27 @@
 - rule: Possible command injection in a network service
   desc: >
     A service that accepts connections ran a command that attackers use to explore a host or fetch their tools, either
-    appended to another command or as a person would type it into a web shell.
-    False positives: applications that run these commands themselves. Add an exception for their command lines.
+    appended to another command or as a person would type it into a web shell. Together with an unrelated warning, this
+    raises a critical alert.
+    False positives: status pages, and libraries that collect system information.
     What to do: review the command line, and find the request in the service's log.
   condition: >
     program_started and is_service_command
-    and ((is_shell and proc.args regex '-c .*[;`] *(uname|id|ls|pwd|curl|wget|nc|ssh|base64)([ ;`].*)?')
-         or (is_shell and proc.args regex '-c (-- )?(ls( -[alh]+)*( [./]+| /(etc|home|root)/?)?|pwd|env|w|ifconfig|sudo -l)( 2>&1)?')
-         or (proc.real_name in (text_filters) and proc.args endswith /etc/passwd))
-    and not run_by_trusted_automation
+    and (proc.real_name = whoami
+         or (is_shell and proc.args regex '-c .*[;`] *((uname|ls|pwd|curl|wget|nc|ssh|base64)([ ;`].*)?|id *([;`].*)?)')
+         or (is_shell and proc.args regex '-c (-- )?(ls( -[alh]+)*( [./]+| /(etc|home|root)/?)?|pwd|env|w|ifconfig)( 2>&1)?'))
+    and not run_by_package_manager
   output: Possible command injection in a network service | server=%proc.server.program parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: WARNING
-  tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1059.004]
+  priority: NOTICE
+  tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_discovery, T1190, T1059.004]
   overlaps: [Run shell untrusted, Web Server Spawned Shell]
   examples:
     fires:
+      - {evt.type: execve, proc.name: whoami, proc.server.role: command}
       - {evt.type: execve, proc.name: sh, proc.args: '-c ping -c1 x; uname -a', proc.server.role: command}
       - {evt.type: execve, proc.name: sh, proc.args: '-c -- ls -la /', proc.server.role: command}
-      - {evt.type: execve, proc.name: head, proc.args: '-5 /etc/passwd', proc.server.role: command}
     quiet:
+      - {evt.type: execve, proc.name: bash, proc.args: '-c id -gn shop; id -Gn shop', proc.server.role: command}
       - {evt.type: execve, proc.name: sh, proc.args: '-c uname -r', proc.server.role: command}
       - {evt.type: execve, proc.name: sh, proc.args: '-c ls -l /srv/uploads', proc.server.role: command}
 
@@ -179,7 +181,7 @@
          or proc.cmdline contains supportxmr.com or proc.cmdline contains nanopool.org or proc.cmdline contains moneroocean or proc.cmdline contains c3pool)
     and not (proc.real_name in (grep, egrep, rg, vim, vi, nano, less) and proc.is_installed = true)
   output: Mining arguments on a command line | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
-  priority: CRITICAL
+  priority: ERROR
   tags: [host, container, process, mitre_impact, T1496]
   overlaps: [Detect crypto miners using the Stratum protocol, Known Cryptominer Process Executed]
   examples:
@@ -196,14 +198,13 @@
   desc: >
     A service that accepts connections, or one of its descendants, ran a binary from a temporary directory. Attackers
     put their tools there after exploiting a service.
-    False positives: build servers, and applications that unpack their helpers. Add a build server's account to
-    build_accounts.
+    False positives: applications that unpack their helpers, and build servers that you haven't declared.
     What to do: save a copy of the file, and find the request in the service's log.
   condition: >
     program_started and in_network_service and not proc.server.program pmatch (temp_directories)
-    and proc.exepath pmatch (temp_directories) and not run_by_trusted_automation
+    and proc.exepath pmatch (temp_directories) and not run_by_package_manager
   output: Program run from a temporary directory by a network service | server=%proc.server.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: CRITICAL
+  priority: ERROR
   tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1105]
   examples:
     fires:
@@ -213,36 +214,30 @@
 
 - rule: Suspicious command run by a network service
   desc: >
-    A service that accepts connections, or one of its descendants, checked its identity with id or whoami, printed the
-    account list, or ran an interactive shell or a scanner. These are an attacker's first moves after a command
-    injection.
-    False positives: status pages, build servers and web terminals. Add a build server's account to build_accounts.
+    A service that accepts connections, or one of its descendants, ran id, printed the account list or its sudo rights,
+    or ran an interactive shell or a scanner. These are an attacker's first moves after a command injection.
+    False positives: web terminals, and build servers that you haven't declared.
     What to do: find the request in the service's log, review the commands that followed, and look for new files.
   condition: >
     program_started and in_network_service
-    and ((is_identity_check and (is_service_command or proc.real_name = id))
-         or (is_service_command
-             and ((proc.real_name = cat and proc.args in (account_files))
-                  or (is_shell and proc.args = -i)
+    and ((proc.real_name = id and proc.args in ('', -a, id))
+         or (proc.server.role = command
+             and ((proc.real_name in (cat, text_filters) and (proc.args in (account_files) or proc.args endswith /etc/passwd))
+                  or (is_shell and proc.args = -i) or (proc.real_name = sudo and proc.args = -l)
                   or (proc.real_name in (network_reconnaissance_tools) and proc.real_name != fping))))
-    and not run_by_trusted_automation
+    and not run_by_package_manager
   output: Suspicious command run by a network service | server=%proc.server.program parent_command=%proc.pcmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
-  priority: CRITICAL
-  tags: [host, container, process, mitre_initial_access, mitre_execution, T1190, T1505.003]
+  priority: WARNING
+  tags: [host, container, process, mitre_initial_access, mitre_execution, mitre_discovery, T1190, T1505.003]
   overlaps: [Web Server Spawned Suspicious Child Process]
   examples:
     fires:
-      - {evt.type: execve, proc.name: whoami, proc.server.role: command}
+      - {evt.type: execve, proc.name: head, proc.args: '-5 /etc/passwd', proc.server.role: command}
       - {evt.type: execve, proc.name: id, proc.args: '', proc.server.role: script_step}
     quiet:
-      - {evt.type: execve, proc.name: whoami, proc.server.role: script_step}
+      - {evt.type: execve, proc.name: whoami, proc.server.role: command}
       - {evt.type: execve, proc.name: id, proc.args: -u, proc.server.role: command}
       - {evt.type: execve, proc.name: id, proc.args: ''}
-
-# With `become_user`, Ansible runs its modules from /var/tmp. An exploited service can't match, because its origin isn't
-# a login.
-- macro: is_ansible_module
-  condition: (origin.kind = login and proc.trusted_lineage = /usr/bin/sudo and proc.args contains /AnsiballZ_)
 
 - rule: Program run from a temporary directory by a service account
   desc: >
@@ -253,12 +248,11 @@
     What to do: save a copy of the file and investigate the parent process, which is probably the one that was
     exploited.
   condition: >
-    program_started and (is_service_account or (is_service_command and not proc.server.program pmatch (temp_directories)))
+    program_started and ((is_service_account and not origin.kind = login) or (is_service_command and not proc.server.program pmatch (temp_directories)))
     and (proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories)
          or (proc.script exists and proc.args startswith /tmp/)
          or (is_shell and proc.args regex '(.*(-[a-z]*c |[;&|(]) *)([.]|source) +"?(/var)?/tmp/.*'))
-    and not is_ansible_module
-    and not run_by_trusted_automation
+    and not run_by_trusted_automation and not is_build
   output: Program run from a temporary directory by a service account | script=%proc.script user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, process, mitre_execution, T1059, T1105]
@@ -320,7 +314,7 @@
   condition: >
     program_started and runs_inline_code
     and proc.args regex '.*(exec|eval|system|popen)[ (][^;]*(b64decode|decode_base64|base64_decode|decode64|fromhex|unhexlify|.base64.[)]).*'
-    and not run_by_trusted_automation and not run_by_image_builder
+    and not run_by_trusted_automation and not is_build
   output: Interpreter started with an encoded payload | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_execution, mitre_defense_evasion, T1027.010, T1059.006, T1140]

@@ -70,8 +70,7 @@
     What to do: look for Pre-Invoke, Post-Invoke or executable code in the file.
   condition: >
     file_written_or_replaced and fs.path.written pmatch (/etc/apt/apt.conf, /etc/apt/apt.conf.d, /etc/dpkg/dpkg.cfg.d, /var/lib/dpkg/info, /var/lib/dpkg/tmp.ci, /etc/dnf/plugins, /etc/yum/pluginconf.d, /usr/lib/yum-plugins, /etc/apk/commit_hooks.d, /etc/pacman.d/hooks)
-    and not (proc.real_name = tar and proc.trusted_lineage = /usr/bin/dpkg-deb)
-    and not is_managed_change and not container_is_starting
+    and not is_managed_change and not is_entrypoint and not in_build_container
   output: Package manager hook changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.016]
@@ -94,7 +93,7 @@
     and (fs.path.written pmatch (/boot, /efi, /etc/grub.d, /etc/default/grub, /etc/initramfs-tools, /etc/dracut.conf.d, /usr/lib/dracut/modules.d)
          or (fs.path.written pmatch (/lib/modules, /usr/lib/modules) and fs.path.written contains .ko))
     and not (proc.real_name in (grub-editenv, grub2-editenv, bootctl, fwupd) and is_system_program)
-    and not run_by_boot_image_builder and not is_managed_change
+    and not run_by_maintenance_script and not is_managed_change
   output: Boot file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1542]
@@ -127,9 +126,6 @@
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /home/ann/.config/user-dirs.dirs, proc.name: tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/xdg/autostart/a.desktop.dpkg-new, proc.name: dpkg, proc.exepath: /usr/bin/dpkg, proc.is_installed: true, proc.trusted_program: /usr/bin/dpkg}
 
-- macro: run_by_trust_store_update
-  condition: (proc.trusted_lineage = /usr/sbin/update-ca-certificates and scripts_are_trusted)
-
 - rule: Root certificate added
   desc: >
     A certificate was added to the system trust store. Whoever holds its private key can intercept and modify this
@@ -137,9 +133,10 @@
     False positives: administrators installing a corporate CA.
     What to do: check the certificate's subject and fingerprint.
   condition: >
-    file_written_or_replaced and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
-                        or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not run_by_trust_store_update))
-    and not is_managed_change and not container_is_starting
+    file_written_or_replaced
+    and (fs.path.written pmatch (/usr/local/share/ca-certificates, /usr/share/ca-certificates, /etc/pki/ca-trust/source, /etc/pki/trust/anchors)
+         or (fs.path.written = /etc/ssl/certs/ca-certificates.crt and not run_by_maintenance_script))
+    and not is_managed_change and not is_entrypoint and not in_build_container
   output: Root certificate added | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1553.004]
@@ -163,8 +160,8 @@
     ((file_written_or_replaced and (fs.path.written pmatch (unit_directories) or fs.path.written glob '*/.config/systemd/user/*'))
      or (moved_into_place and (fs.path.written in (/etc/systemd, /lib/systemd, /usr/lib/systemd) or fs.path.written endswith /.config/systemd or fs.path.written endswith /.config/systemd/user)))
     and not is_managed_change and not dotfile_copy_changed
-    and not (proc.real_name in (systemd, systemctl, snapd, netplan, deb-systemd-hel)
-             and (is_trusted_program or (is_system_program and symbolic_link_created and fs.path.linked pmatch (/usr, /lib, /etc, /dev/null)))
+    and not (proc.real_name in (systemd, systemctl, snapd, netplan, deb-systemd-hel) and is_system_program
+             and (proc.trusted_program exists or (symbolic_link_created and fs.path.linked pmatch (/usr, /lib, /etc, /dev/null)))
              and not fs.path.linked pmatch (temp_directories, /home))
   output: Service unit or startup script changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -190,8 +187,7 @@
     linked program. User-space rootkits use this to hide processes and files.
     False positives: some tracing and hardening products.
     What to do: read the file with a statically linked tool such as busybox, because cat may already be hooked.
-  condition: >
-    file_written_or_replaced and fs.path.written = /etc/ld.so.preload
+  condition: file_written_or_replaced and fs.path.written = /etc/ld.so.preload and outside_entrypoint and not is_build
   output: Dynamic loader preload file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, mitre_privilege_escalation, T1574.006, T1014]
@@ -218,7 +214,7 @@
   condition: >
     ((file_written_or_replaced and (basename(fs.path.written) in (user_shell_startup_files) or fs.path.written pmatch (global_shell_startup_files) or fs.path.written endswith /.ssh/rc))
      or (moved_into_place and fs.path.written endswith /.config/fish))
-    and not is_managed_change and not dotfile_copy_changed
+    and not is_managed_change and not in_build_container and not dotfile_copy_changed
     and not (proc.real_name in (account_tools, mkhomedir_helpe) and is_trusted_program)
   output: Shell startup file changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -255,9 +251,10 @@
          or (fs.path.written glob '*-packages/*.pth'
              and not (basename(proc.exepath) startswith python and proc.is_installed = true and run_from_system_directory)
              and not proc.real_name in (python, platform-python, pip, pip3, uv, conda, mamba, micromamba, tar, rsync)))
-    and not (is_file_tree_tool and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
+    and not (proc.real_name in (file_tree_tools) and is_system_program and not in_container
+             and (is_backup_or_audit or fs.path.written regex '/.+/(etc|usr/lib)/python.*'))
     and not temporary_file_outside_python_path
-    and not is_managed_change
+    and not is_managed_change and not in_build_container
   output: Python startup file changed | file=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1546.018]
@@ -279,7 +276,7 @@
     file_written_or_replaced and fs.path.written pmatch (library_directories) and (fs.path.written endswith .so or fs.path.written contains .so.)
     and not fs.path.written contains anyof (-packages/, /node_modules/, /gems/, /php/)
     and not (proc.real_name startswith ldconfig and is_system_program)
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint and not in_build_container
   output: System library changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_credential_access, T1554, T1574, T1556.003]
@@ -290,6 +287,12 @@
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /usr/lib/python3/dist-packages/a.pyc, proc.name: python3}
 
+# Language package managers install commands there. A container that runs a new binary raises an alert of its own.
+- macro: local_program_changed_in_container
+  condition: >
+    (in_container and not proc.server.role exists and not origin.kind = exec
+     and (fs.path.written pmatch (/usr/local) or (fs.path.removed pmatch (/usr/local) and not fs.path.written exists)))
+
 - rule: System binary added or changed
   desc: >
     A file in /bin, /usr/bin or a similar directory was written, or moved or linked into place, by something other than
@@ -298,7 +301,7 @@
     What to do: verify the file against its package (debsums, rpm -V), and save a copy of it.
   condition: >
     (file_written_or_replaced or (evt.type in (mkdir, mkdirat) and succeeded)) and fs.path.written pmatch (binary_directories)
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint and not in_build_container and not local_program_changed_in_container
   output: System binary added or changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1554, T1543, T1036.005]
@@ -326,7 +329,7 @@
     What to do: check whether another file has taken its place.
   condition: >
     (file_removed or file_renamed or (evt.type = rmdir and succeeded)) and fs.path.removed pmatch (binary_directories)
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint and not in_build_container and not local_program_changed_in_container
   output: System binary removed or renamed | file=%fs.path.removed renamed_to=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1036.003, T1070.004]
@@ -419,7 +422,7 @@
          or (proc.real_name = gpasswd and proc.args regex '(-[aM]|--add) .* (root|sudo|wheel|admin|docker|lxd|disk|shadow)')
          or (proc.real_name in (usermod, chsh, passwd) and proc.args regex '(.* )?(daemon|bin|sys|games|mail|news|www-data|nginx|apache|tomcat|mysql|postgres|redis|sshd|nobody|ftp)'
              and (proc.args regex '(.* )?(-[sp]|--shell|--password).*' or proc.real_name = passwd) and not proc.args regex '.*(nologin|/false|^-[lS]|--lock|--status).*'))
-    and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
+    and not run_by_trusted_automation and not is_build and not is_entrypoint
   output: Account granted privileges or login access | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, users, mitre_persistence, mitre_privilege_escalation, T1098, T1078.003]
@@ -442,7 +445,7 @@
     account_tool_started and proc.real_name in (useradd, newusers)
     and not proc.args regex '(.* )?(-D|--defaults|--help)( .*)?|.*(nologin|/false).*'
     and not (proc.args regex '(.* )?(-r|--system) .*' and not proc.args regex '.*/[a-z]*sh( .*)?')
-    and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
+    and not run_by_trusted_automation and not is_build and not is_entrypoint
   output: Account created | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, users, mitre_persistence, T1136.001]
@@ -488,7 +491,7 @@
     file_written_or_replaced and fs.path.written pmatch (web_roots) and fs.path.written regex '.*[.](php[0-9]?|phtml|phar|jspx?|cgi)'
     and (is_shell or proc.real_name in (cat, tee, base64, download_tools, database_servers)
          or (in_network_service and fs.path.written icontains anyof (/upload, /images/, /media/) and not fs.path.written endswith /index.php))
-    and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
+    and not run_by_trusted_automation and not is_build and not is_entrypoint
   output: Script written to a web root | file=%fs.path.written user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, T1505.003]
@@ -503,12 +506,12 @@
   desc: >
     The user, group or password database was modified or replaced by something other than an account management tool.
     Attackers add a second root account to maintain access.
-    False positives: image builders and custom provisioning scripts.
+    False positives: custom provisioning scripts.
     What to do: look for UID 0 accounts and changed passwords.
   condition: >
     file_written_or_replaced and fs.path.written in (account_files) and not fs.path.written = /etc/sudoers
     and not (proc.real_name in (account_tools, systemd-firstbo, sssd, sudo, cloud-init) and is_system_program)
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint and not in_build_container
   output: Account database changed by unexpected program | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1136.001]
@@ -531,35 +534,31 @@
     NetworkManager, nm-dispatcher, dhclient, dhclient-script, dhcpcd, resolvconf, resolvectl, openresolv, netplan, netplan.script, ifup, ifdown, wpa_supplicant, nmcli, wicked,
     ldconfig, ldconfig.real, update-ca-certi, update-ca-trust, trust, locale-gen, update-locale, update-rc.d, update-grub, grub-mkconfig, dracut, update-initramf, ssh-keygen, certbot, acme.sh,
     mandb, cupsd, cups-browsed, chronyd, ntpd, lvm, lvmetad, dmeventd, blkid, mdadm, multipathd, postfix, postmap, postalias, google_guest_ag, waagent, amazon-ssm-agen, tuned, firewalld, ufw,
-    iptables-save, etckeeper, tiercel-certs
+    iptables-save, etckeeper, tiercel-certs, tiercel-agent, tiercel-aggrega, account_tools
     ]
 
-# etckeeper keeps /etc in Git, which detaches from its caller to collect garbage. Hooks and settings can run commands.
-- macro: etc_repository_maintained
-  condition: >
-    (fs.path.written startswith /etc/.git/ and proc.real_name = git and is_trusted_program and not in_container
-     and not fs.path.written startswith /etc/.git/hooks and not fs.path.written startswith /etc/.git/config)
+- macro: etc_file_changed
+  condition: (file_written_or_replaced and fs.path.written startswith /etc/)
+
+# Administrators edit these files all the time. Editors and version control keep hidden files next to them.
+- macro: is_etc_edit_routine
+  condition: (origin.kind = login or fs.path.written contains /.)
 
 - rule: File written under /etc
   desc: >
-    A file under /etc was modified by a program that doesn't normally manage configuration. This directory controls
-    accounts, name resolution, trusted certificates and authentication.
-    False positives: administrators editing files by hand, and in-house deployment tools. Add the tools' process names
-    to expected_etc_writers, or add an exception. The more specific rules for cron, services, PAM, accounts and the
-    dynamic loader take precedence. Image builds and most writes by container entrypoints aren't reported.
+    A service, scheduled job or running container modified a file under /etc with a program that doesn't normally manage
+    configuration. This directory controls accounts, name resolution, trusted certificates and authentication.
+    False positives: in-house deployment tools. Declare them as automation, or add their process names to
+    expected_etc_writers.
     What to do: compare the file with its last known good version.
   condition: >
-    file_written_or_replaced and fs.path.written startswith /etc/ and not feed_written_by_job
-    and not (proc.real_name in (expected_etc_writers, account_tools, tiercel-agent) and is_system_program)
-    and not (moved_into_place and proc.real_name in (ln, mv, sed, openssl) and proc.pname in (expected_etc_writers)
-             and (run_by_trust_store_update or (is_trusted_program and not in_container and proc.aprogram[1] pmatch (system_program_directories))))
-    and not etc_repository_maintained
-    and not (is_backup_or_audit and (fs.path.written pmatch (/etc/.git) or fs.path.written startswith /etc/.etckeeper or fs.path.written = /etc/.gitignore))
-    and not is_managed_change
-    and not (proc.exepath = /usr/bin/tiercel-aggregator and is_system_program and fs.path.written pmatch (/etc/tiercel/certs, /etc/tiercel/admin, /etc/tiercel/aggregator.yaml))
-    and not is_service_launcher
-    and not ((container_is_starting or (is_infrastructure and not fs.path.written pmatch (/etc/kubernetes)))
-             and not fs.path.written pmatch (/etc/ssh, /etc/pam.d, /etc/security) and not fs.path.written glob '/etc/ld[.-]*')
+    etc_file_changed and not is_etc_edit_routine
+    and not (proc.real_name in (expected_etc_writers) and is_system_program)
+    and not (moved_into_place and proc.pname in (expected_etc_writers) and proc.trusted_program exists and not in_container
+             and proc.aprogram[1] pmatch (system_program_directories))
+    and not is_managed_change and not run_by_maintenance_script and not feed_written_by_job
+    and ((outside_entrypoint and not in_build_container) or fs.path.written pmatch (/etc/kubernetes))
+    and not (is_infrastructure and not fs.path.written pmatch (/etc/kubernetes, /etc/ssh) and not fs.path.written glob '/etc/ld[.-]*')
   output: File written under /etc | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
@@ -568,24 +567,41 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /tmp/dhclient}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.exepath: /usr/bin/tiercel-aggregator}
       - {evt.type: renameat2, fs.path.written: /etc/hosts, proc.name: mv}
       - {evt.type: linkat, fs.path.written: /etc/hosts, proc.name: ln}
       - {evt.type: symlinkat, fs.path.written: /etc/hosts, proc.name: ln}
       - {evt.type: mknodat, fs.path.written: /etc/hosts, proc.name: mkfifo}
       - {evt.type: truncate, fs.path.written: /etc/hosts, proc.name: python3}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 60000000000, proc.sid: 1, proc.tty: 0}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 14, proc.tty: 0}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: systemd-executo, proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/bin/bash}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, proc.is_entrypoint: true, container.mounts: '/etc:/etc::true:rprivate'}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, container.id: 0123456789ab, fs.path.written: /etc/ssl/certs/ca-certificates.crt.new, proc.trusted_program: /usr/sbin/update-ca-certificates}
       - {evt.type: rename, fs.path.written: /etc/kubernetes/manifests/a.yaml, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
     quiet:
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, container.uptime: 1000000, proc.sid: 1, proc.tty: 0}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, container.id: 0123456789ab, proc.is_entrypoint: true}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/app.conf, proc.trusted_lineage: /usr/bin/buildah}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/.pwd.lock, proc.name: '9', proc.exepath: /usr/lib/systemd/systemd-executor, proc.pexepath: /usr/lib/systemd/systemd, proc.aname: systemd, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, proc.is_installed: true}
-      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/certs/member.key, proc.exepath: /usr/bin/tiercel-aggregator, proc.is_installed: true}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/tiercel/certs/member.key, proc.name: tiercel-aggrega, proc.exepath: /usr/bin/tiercel-aggregator, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/hosts, proc.name: bash, proc.exepath: /usr/bin/bash, proc.trusted_lineage: [/var/lib/dpkg/info/a.postinst, /usr/bin/dpkg]}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/hosts, proc.name: tee, proc.exepath: /usr/bin/tee}
       - {evt.type: renameat, fs.path.written: /etc/ssl/certs/ca-certificates.crt, proc.name: mv, proc.pname: update-ca-certi, proc.trusted_lineage: /usr/sbin/update-ca-certificates}
       - {evt.type: rename, fs.path.written: /etc/cni/net.d/a.conf, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
+
+- rule: File under /etc edited
+  desc: >
+    Someone who is logged in modified a file under /etc, or a program modified a hidden file there. The rules for cron,
+    services, PAM, accounts and the dynamic loader report those files at a higher priority.
+    False positives: administrators and their editors.
+    What to do: compare the file with its last known good version.
+  condition: >
+    etc_file_changed and is_etc_edit_routine
+    and not (proc.real_name in (expected_etc_writers) and is_system_program) and not is_service_launcher
+    and not is_managed_change and not run_by_maintenance_script and not is_entrypoint and not in_build_container and not feed_written_by_job
+  output: File under /etc edited | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: NOTICE
+  tags: [host, container, filesystem, mitre_persistence, mitre_defense_evasion, T1098, T1565.001]
+  overlaps: [Write below etc]
+  examples:
+    fires:
+      - {evt.type: renameat2, fs.path.written: /etc/hosts, proc.name: sed, origin.kind: login}
+      - {evt.type: renameat2, fs.path.written: /etc/nginx/.nginx.conf.swp, proc.name: vim}
+    quiet:
+      - {evt.type: renameat2, fs.path.written: /etc/resolv.conf, proc.name: dhclient, proc.exepath: /usr/sbin/dhclient, proc.is_installed: true, origin.kind: login}

@@ -11,7 +11,7 @@
     and user.loginuid > 0
     and (runs_custom_code or is_interpreter or is_shell)
     and not (basename(proc.pexepath) in (sudo, su, doas, pkexec) and proc.trusted_lineage regex '.*/(sudo|su|doas|pkexec)')
-    and not run_by_trusted_automation
+    and not run_by_trusted_automation and not is_container_runtime and not run_by_image_builder
   output: Escalation to root by unexpected program | to=%evt.arg.uid effective=%evt.arg.euid user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: ERROR
   tags: [host, container, users, mitre_privilege_escalation, T1548.001, T1068]
@@ -37,8 +37,8 @@
     ((evt.type in (chmod, fchmod, fchmodat, fchmodat2, mknod, mknodat) and evt.arg.mode contains S_ISUID)
      or (((evt.type in (open, openat, openat2) and evt.is_open_create = true) or evt.type = creat) and evt.arg.mode glob '0[4-7]???'))
     and succeeded
-    and not is_managed_change
-    and not (is_file_tree_tool and is_backup_or_audit)
+    and not is_managed_change and not in_build_container
+    and not (proc.real_name in (file_tree_tools) and is_system_program and is_backup_or_audit)
   output: Setuid bit set on a file | file=%evt.arg.filename created=%fs.path.written descriptor=%fd.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -64,7 +64,7 @@
     evt.type in (chmod, fchmod, fchmodat, fchmodat2) and succeeded and evt.arg.mode contains S_ISGID
     and (is_interpreter or runs_custom_code or (proc.real_name = chmod and not proc.args regex '(.* )?(-[a-z]*R|--recursive).*'))
     and not origin.kind in (service, job)
-    and not is_managed_change and not container_is_starting
+    and not is_managed_change and not is_entrypoint and not in_build_container
   output: Setgid bit set on a file | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, users, mitre_privilege_escalation, T1548.001]
@@ -84,7 +84,7 @@
   condition: >
     evt.type in (setxattr, lsetxattr, fsetxattr, setxattrat) and succeeded and evt.arg.name = security.capability
     and not (proc.real_name = setcap and is_system_program and proc.args regex 'cap_net_bind_service[=+][+eip]+ [^ ]+')
-    and not is_managed_change
+    and not is_managed_change and not in_build_container
   output: Capabilities set on a file | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, users, mitre_privilege_escalation, mitre_persistence, T1548.001]
@@ -103,8 +103,7 @@
   condition: >
     program_started
     and ((proc.real_name = find and proc.args regex '.*-perm [-/+]?(0?[246][0-7]{3}|[aug]*[=+]s)([, ].*)?') or (proc.real_name = getcap and proc.args startswith -r))
-    and not (proc.trusted_lineage glob '/usr/lib*/postfix/*postfix-script' and scripts_are_trusted)
-    and not run_by_trusted_automation and not is_backup_or_audit
+    and not run_by_maintenance_script and not run_by_trusted_automation and not is_backup_or_audit
   output: Search for privileged programs | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_discovery, mitre_privilege_escalation, T1083, T1548.001]
@@ -298,8 +297,7 @@
     What to do: inspect the descriptor in the calling process's /proc/PID/fd, and terminate any affected sessions.
   condition: >
     evt.type = pidfd_getfd and succeeded
-    and not (proc.real_name in (debuggers) and is_system_program)
-    and not (proc.real_name in (systemd, systemd-executo) and is_trusted_program)
+    and not (is_system_program and (proc.real_name in (debuggers) or (proc.real_name in (systemd, systemd-executo) and proc.trusted_program exists)))
     and not is_container_runtime
   output: File descriptor copied from another process | number=%evt.arg.target_fd user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -322,7 +320,7 @@
     What to do: check whether the process or its children became root, and block the kernel module if nothing needs it.
   condition: >
     evt.type = socket and evt.arg.domain in (rare_socket_families)
-    and not (is_trusted_program and not is_interpreter and not in_container) and not is_managed_change
+    and not (is_trusted_program and not is_interpreter and not in_container) and not run_by_trusted_automation and not is_container_runtime
   output: Socket type associated with kernel exploits opened | domain=%evt.arg.domain result=%evt.res user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_privilege_escalation, T1068]

@@ -13,18 +13,16 @@
     False positives: custom log rotation scripts.
     What to do: review the forwarded copy of the log, especially the hour before the alert.
   condition: >
-    ((file_overwritten and fs.path.written pmatch (login_and_audit_logs))
+    ((file_overwritten and (fs.path.written pmatch (login_and_audit_logs) or (fs.path.written pmatch (web_logs) and origin.kind = login)))
      or (evt.type = ftruncate and succeeded and fd.name pmatch (login_and_audit_logs))
      or ((file_removed or file_renamed) and fs.path.removed pmatch (login_and_audit_logs))
      or (file_removed and fs.path.removed regex '/var/log/(auth[.]log|secure|syslog|wtmp|btmp)[-.][0-9]+' and origin.kind = login)
-     or (file_overwritten and fs.path.written pmatch (web_logs) and origin.kind = login)
      or (file_removed and fs.path.removed pmatch (web_logs) and fs.path.removed endswith log and origin.kind = login)
      or (file_opened_for_writing and fd.name pmatch (login_and_audit_logs) and not evt.arg.flags contains O_APPEND
          and (is_interpreter or proc.real_name in (dd, shred) or runs_custom_code))
      or (program_started and proc.real_name = journalctl and (proc.args contains --vacuum or proc.args contains --rotate) and proc.tty != 0))
     and not (proc.real_name in (log_managers) and is_system_program and not proc.real_name = journalctl)
-    and not (proc.trusted_lineage in (/usr/sbin/logrotate, /usr/bin/logrotate) and not in_container)
-    and not is_managed_change
+    and not run_by_maintenance_script and not is_managed_change
   output: Login or audit log cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.002]
@@ -57,7 +55,7 @@
      or (evt.type = ftruncate and succeeded and fd.filename in (.bash_history, .zsh_history))
      or ((file_removed or file_renamed) and (fs.path.removed glob '*/.*_history' or fs.path.removed endswith /fish_history)))
     and not (proc.real_name in (shells) and is_system_program and not evt.arg.flags contains O_TRUNC)
-    and not evt.is_open_create = true and not dotfile_copy_changed and not is_container_runtime and not run_by_image_builder
+    and not evt.is_open_create = true and not dotfile_copy_changed and not is_container_tool and not run_by_image_builder
   output: Shell history cleared | file=%fs.path.written removed=%fs.path.removed descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.003]
@@ -113,7 +111,7 @@
 # The Helm chart's entrypoint keeps a new member's join token in the data directory.
 - macro: join_token_saved_by_chart
   condition: >
-    (file_opened_for_writing and fs.path.written = /var/lib/tiercel/aggregator/joined
+    (fs.path.written = /var/lib/tiercel/aggregator/joined
      and in_container and not origin.kind = exec)
 
 - rule: Agent process or files tampered with
@@ -233,7 +231,7 @@
     and (is_shell or proc.real_name in (relay_tools, find, grep, egrep, fgrep, rg) or proc.exepath pmatch (temp_directories)
          or proc.real_name in (account_tools, auditctl, dd, getcap, iptables, ip6tables, ufw))
     and not proc.pname in (make, gmake, ninja, xargs, find) and not proc.aname[2] in (make, gmake, ninja)
-    and not run_by_trusted_automation
+    and not run_by_trusted_automation and not is_build
   output: Command line too long to inspect | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, process, mitre_defense_evasion, T1027.010]
@@ -254,7 +252,7 @@
   condition: >
     ((evt.type in (chmod, fchmod, fchmodat, fchmodat2) and evt.arg.mode contains S_IWOTH and not evt.arg.mode contains S_ISVTX and fs.path.name pmatch (/etc, /boot, binary_directories))
       or (program_started and proc.real_name = chattr and proc.args regex '(.* )?[-+=][A-Za-z]*[ia].*'))
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint and not in_build_container
   output: System file permissions or attributes changed | file=%fs.path.name mode=%evt.arg.mode user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1222.002]
@@ -282,8 +280,7 @@
          or (proc.program pmatch (temp_directories) and (proc.name in (cron, crond, sshd, systemd, init, rsyslogd, dbus-daemon, kthreadd) or proc.name startswith kworker))
          or proc.exe glob '[[]k*]')
     and not proc.program startswith /tmp/.mount_ and not proc.program startswith /tmp/.tmp
-    and not (proc.program startswith /etc/.git/hooks/ and proc.trusted_lineage = /usr/bin/etckeeper and scripts_are_trusted)
-    and not run_by_trusted_automation
+    and not run_by_maintenance_script and not run_by_trusted_automation and not is_build
   output: Hidden program started | path=%proc.program user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, process, mitre_defense_evasion, T1564.001, T1036.005, T1036.006, T1036.007]
@@ -304,8 +301,8 @@
     What to do: use the command line to locate the copy, and check its permissions.
   condition: >
     file_opened_for_reading and fd.name in (/bin/sh, /bin/bash, /bin/dash, /bin/zsh, /usr/bin/sh, /usr/bin/bash, /usr/bin/dash, /usr/bin/zsh)
-    and proc.real_name in (cp, install, dd, cat) and not run_by_boot_image_builder
-    and not is_managed_change
+    and proc.real_name in (cp, install, dd, cat) and not run_by_maintenance_script
+    and not is_managed_change and not in_build_container
   output: Shell copied | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
   tags: [host, container, filesystem, mitre_defense_evasion, T1036.003]
@@ -326,7 +323,7 @@
     and evt.arg.flags contains O_CLOEXEC and not evt.arg.flags contains O_NONBLOCK and not evt.arg.flags contains O_NOFOLLOW
     and proc.real_name in (non_network_programs, shells, login_programs, account_tools, ssh, ssh-keygen, ssh-agent, openssl)
     and fd.name regex '.*[.]so([.][0-9]+)*'
-    and not run_by_trusted_automation and not run_by_boot_image_builder
+    and not run_by_trusted_automation and not run_by_maintenance_script and not in_build_container
   output: Library loaded from a temporary directory | library=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, mitre_persistence, T1574.006]
@@ -379,9 +376,9 @@
           and proc.args regex '(.* )?(-F|--flush|flush ruleset|(-F|--flush) (INPUT|OUTPUT)|(-P|--policy) INPUT ACCEPT)( -.*)?')
          or (proc.real_name = ufw and proc.args regex '(.* )?(disable|reset|logging off|default allow( incoming)?)')
          or (service_stopped and proc.args regex '(.* )?(firewalld|ufw|nftables|iptables)([.]service)?( .*)?'))
-    and not (proc.real_name in (iptables, nft) and proc.trusted_lineage in (/usr/sbin/firewalld, /usr/sbin/ufw, /usr/sbin/netfilter-persistent) and scripts_are_trusted)
-    and not run_by_system_unit and not container_is_starting
-    and not is_managed_change
+    and not (proc.real_name in (iptables, nft) and run_by_maintenance_script)
+    and not run_by_system_unit and not is_entrypoint
+    and not run_by_trusted_automation and not run_by_image_builder
     and not is_infrastructure
   output: Firewall disabled | user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -415,7 +412,7 @@
   condition: >
     ((service_stopped
       and proc.args regex '(.* )?(r?syslog(-ng|d)?|systemd-journald|auditd|apparmor|fail2ban|tiercel-agent|falco[a-z-]*|osqueryd|wazuh-agent|[a-z]+beat|elastic-agent|clamav-[a-z]+|cbdaemon)([.][a-z]+)?( .*)?')
-     or (program_started and proc.real_name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not run_by_system_unit and not (proc.trusted_lineage = /usr/sbin/augenrules and scripts_are_trusted))
+     or (program_started and proc.real_name = auditctl and proc.args regex '(.* )?(-e ?0|-D)( .*)?' and not run_by_system_unit and not run_by_maintenance_script)
      or (program_started and proc.real_name in (aa-teardown, aa-disable))
      or (signal_sent_on_host and evt.arg.pid in (security_services) and evt.arg.sig in (SIGKILL, SIGSTOP, SIGTERM)
          and origin.kind = login and not (proc.real_name in (security_services) and is_system_program))
@@ -447,7 +444,8 @@
     and fd.name in (/sys/fs/selinux/enforce, /sys/kernel/security/apparmor/.remove, /proc/sys/kernel/randomize_va_space, /proc/sys/kernel/yama/ptrace_scope,
                     /proc/sys/kernel/kptr_restrict, /proc/sys/vm/mmap_min_addr, /proc/sys/fs/suid_dumpable, /proc/sys/fs/protected_symlinks, /proc/sys/fs/protected_hardlinks,
                     /proc/sys/kernel/ftrace_enabled)
-    and not (proc.real_name in (systemd, systemd-sysctl, apport, apparmor_parser) and is_system_program) and not (proc.real_name = sysctl and is_system_program and proc.args regex '(-[a-z] )*(-p|--system|--load).*')
+    and not (is_system_program
+             and (proc.real_name in (systemd, systemd-sysctl, apport, apparmor_parser) or (proc.real_name = sysctl and proc.args regex '(-[a-z] )*(-p|--system|--load).*')))
     and not run_by_trusted_automation and not is_container_runtime
   output: Kernel security setting changed | file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -470,7 +468,7 @@
           and (proc.real_name in (interpreters) or runs_custom_code or (proc.real_name = touch and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')))
          or (proc.real_name = touch and fs.path.name pmatch (/var/log, /usr/local/lib) and proc.args regex '(.* )?(-[achm]*[dtr]|--date|--ref).*')
          or (proc.real_name = touch and origin.kind = login and proc.args regex '(.* )?(-[acm]*r ?|--reference[ =])/(s?bin|usr|lib|etc)/.*'))
-    and not is_managed_change and not container_is_starting
+    and not is_managed_change and not is_entrypoint and not in_build_container
   output: File timestamp forged | file=%fs.path.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_defense_evasion, T1070.006]

@@ -59,8 +59,8 @@
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 10.1.2.3, fd.snet: 10.1.2.3, fd.sport: 443, proc.name: bash}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, fd.sport: 443, proc.name: apt, proc.exepath: /usr/bin/apt}
 
-- macro: is_main_script_of_service
-  condition: (origin.kind = service and proc.pexepath in (systemd_programs) and proc.tree = val(proc.key) and proc.script exists and is_system_program)
+- macro: is_installed_application
+  condition: (proc.script exists and proc.is_installed = true and not origin.kind in (login, exec, job))
 
 - rule: Interpreter listening on an unusual port
   desc: >
@@ -74,7 +74,7 @@
     and (is_interpreter or is_shell or proc.real_name in (relay_tools) or proc.exepath pmatch (temp_directories))
     and not fd.sip in ("127.0.0.1", "::1")
     and not fd.sport in (expected_interpreter_ports)
-    and not is_main_script_of_service
+    and not is_installed_application and not in_build_container
   output: Interpreter listening on an unusual port | socket=%fd.name port=%fd.sport user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: NOTICE
   tags: [host, container, network, mitre_command_and_control, mitre_persistence, T1571, T1059]
@@ -89,18 +89,18 @@
 
 - rule: Cloud metadata service contacted by unexpected program
   desc: >
-    A shell, containerized interpreter, file transfer or relay tool, network service's inline code or program in a
-    temporary directory connected to the cloud metadata service, which issues the instance's credentials. Attackers
-    query it directly or through server-side request forgery (SSRF).
-    False positives: startup scripts, and cloud agents written in Python.
+    A shell, file transfer or relay tool, network service's inline code or program in a temporary directory connected to
+    the cloud metadata service, which issues the instance's credentials. An application's own SDK isn't reported, and
+    neither is server-side request forgery (SSRF) in that application.
+    False positives: startup scripts.
     What to do: review the instance's role, and check whether its credentials are being used from other addresses.
   condition: >
     (connection_opened or address_changed)
     and fd.sip in (cloud_metadata_addresses)
-    and (is_shell or proc.real_name in (file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories) or (is_service_command and runs_inline_code)
-         or (in_container and is_interpreter))
+    and (is_shell or proc.real_name in (file_transfer_tools, relay_tools) or proc.exepath pmatch (temp_directories) or proc.script pmatch (temp_directories)
+         or (proc.server.role = command and runs_inline_code))
     and not run_by_configuration_manager
-    and not (is_infrastructure and not is_service_command)
+    and not (is_infrastructure and not proc.server.role = command)
   output: Cloud metadata service contacted by unexpected program | connection=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [host, container, network, mitre_credential_access, mitre_discovery, T1552.005]
@@ -109,6 +109,7 @@
     fires:
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: curl, proc.exepath: /usr/bin/curl, container.id: 0123456789ab}
     quiet:
+      - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: python3, proc.exepath: /usr/bin/python3.13, container.id: 0123456789ab}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.169.254, fd.sport: 80, proc.name: amazon-ssm-agen, proc.exepath: /usr/bin/amazon-ssm-agent, container.id: host}
       - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.sip: 169.254.1.1, fd.sport: 80, proc.name: curl, proc.exepath: /usr/bin/curl, container.id: 0123456789ab}
 

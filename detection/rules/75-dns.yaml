@@ -15,7 +15,7 @@
 - macro: is_resolver
   condition: >
     ((proc.exepath in (resolver_programs) or (proc.exepath in (local_resolver_programs) and dns.is_repeated = true))
-    and proc.is_installed = true and not origin.kind = login and not is_service_command)
+    and proc.is_installed = true and not origin.kind = login and not proc.server.role = command)
 
 - macro: expected_lookup
   condition: (never_true)
@@ -102,7 +102,7 @@
     False positives: services with long identifiers in their hostnames. Add their domains to long_label_domains.
     What to do: decode the leading labels of the name, and find out who owns the domain.
   condition: >
-    domain_queried and name_has_long_label
+    domain_queried and name_has_long_label and dns.name rcontains '[0-9+/=][a-z0-9+/=]{8}'
     and (proc.real_name in (dig, drill, kdig, host, nslookup, getent, ping, ping6, busybox) or is_shell or dns.name contains anyof ('=', '+'))
   output: Encoded data in a DNS query | name=%dns.name type=%dns.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -111,6 +111,7 @@
     fires:
       - {evt.type: dns_query, dns.name: 726f6f743a783a303a303a726f6f74.evil.example, dns.domain: evil.example, proc.name: nslookup}
     quiet:
+      - {evt.type: dns_query, dns.name: internationalbusinessmachines.example.com, dns.domain: example.com, proc.name: dig}
       - {evt.type: dns_query, dns.name: 726f6f743a783a303a303a726f6f74.cdn.example, dns.domain: cdn.example, proc.name: java}
       - {evt.type: dns_query, dns.name: www.example.org, dns.domain: example.org, proc.name: dig}
 

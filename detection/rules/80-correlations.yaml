@@ -34,7 +34,7 @@
   steps:
     - condition: decoder_started and proc.stdout.type = pipe
       by: [proc.stdout.name]
-    - condition: piped_code_executed and not run_by_trusted_automation and not run_by_image_builder
+    - condition: piped_code_executed and not run_by_trusted_automation and not is_build
       by: [proc.stdin.name]
   output: Decoded text piped into a shell | decoder=%step1.proc.cmdline shell=%step2.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -57,7 +57,7 @@
   steps:
     - condition: decoder_started and not proc.real_name in (gzip, xz, bzip2) and proc.stdout.type = file and not proc.stdout.name in (/dev/null, /dev/tty)
       by: [container.id, proc.stdout.name]
-    - condition: program_started and not run_by_trusted_automation and not run_by_image_builder
+    - condition: program_started and not run_by_trusted_automation and not is_build
       by: [container.id, proc.program]
   output: Decoded file executed | file=%proc.program decoder=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -219,9 +219,9 @@
     - condition: connection_opened and is_custom_program and not fd.sport = 53 and not fd.sip in ("127.0.0.1", "::1")
       by: [proc.key]
     - condition: >
-        program_started and is_identity_check
+        program_started and (proc.real_name = whoami or (proc.real_name = id and proc.args in ('', -a, id)))
         and (proc.real_name = id or proc.pcmdline regex '[^ ]+( -[a-z]*[ci]( .*)?)?' or not basename(proc.pexepath) in (shells))
-        and not is_build_account and not run_by_trusted_automation and not run_by_image_builder
+        and not proc.server.role exists and not is_build_account and not run_by_trusted_automation and not is_build
       by: [proc.akey]
   output: Identity check by a network client | server=%step1.fd.sip port=%step1.fd.sport client=%step1.proc.cmdline user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
@@ -341,7 +341,7 @@
     - condition: >
         program_started and proc.real_name in (discovery_commands)
         and (is_service_command or ((is_service_account or in_container) and not proc.server.role = script_step))
-        and not run_by_trusted_automation and not run_by_image_builder and not container_is_starting
+        and not run_by_trusted_automation and not is_build and not is_entrypoint
       count: 5
       distinct: [proc.real_name]
   output: Multiple discovery commands | commands=%correlation.count user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid parent=%proc.pname gparent=%proc.aname[2]
@@ -476,7 +476,7 @@
       by: [origin.key, fd.name]
     - condition: >
         program_started and proc.exepath pmatch (temp_directories)
-        and not run_by_trusted_automation and not run_by_image_builder
+        and not run_by_trusted_automation and not is_build
       by: [origin.key, proc.exepath]
     - condition: >
         file_removed and fs.path.removed pmatch (temp_directories)

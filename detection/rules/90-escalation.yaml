@@ -91,25 +91,26 @@
         - {origin.key: a, alert.rule: Sudo, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_privilege_escalation]}
         - {origin.key: a, alert.rule: Cron, alert.priority: Warning, alert.tags: [mitre_persistence, mitre_execution]}
 
-- correlation: Multiple warnings from a network service
+- correlation: Service takeover
   desc: >
-    A service that accepts connections raised a warning for an injected command or an unexpected connection, and another
-    warning from a different rule. Unlike an administrator, a service rarely has a reason to do both.
-    False positives: build servers, control panels and web terminals. Add a build server's account to build_accounts.
+    A service that accepts connections ran a command that may have been injected, and also raised a warning for
+    something other than looking around. Unlike an administrator, a service rarely has a reason to do both.
+    False positives: control panels, web terminals, and build servers that you haven't declared.
     What to do: review the two alerts that this one names, and find the requests in the service's log.
   within: 1h
   by: [origin.key]
   ordered: false
   steps:
-    - condition: alert_is_evidence and alert.priority = Warning and alert_shows_foothold and is_service_command
-    - condition: alert_is_evidence and alert.priority in (Warning, Error) and is_service_command
-  output: "Multiple warnings from a network service: %step1.alert.rule + %step2.alert.rule"
+    - condition: alert_is_evidence and alert_shows_foothold and is_service_command
+    - condition: alert_is_evidence and alert.priority in (Warning, Error) and not alert.tags intersects (mitre_discovery) and is_service_command
+  output: "Service takeover: %step1.alert.rule + %step2.alert.rule"
   priority: CRITICAL
   tags: [host, container, escalation]
   examples:
     fires:
       - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_initial_access], proc.server.role: command}
     quiet:
+      - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_initial_access, mitre_discovery], proc.server.role: command}
       - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_initial_access]}
       - - {repeat: 2, origin.key: a, alert.rule: Rule $n, alert.priority: Warning, alert.tags: [mitre_persistence], proc.server.role: command}
 

@@ -143,6 +143,12 @@ impl FieldMap {
                 .entry(FieldRef::parse("proc.real_name")?)
                 .or_insert(name);
         }
+        if let Some(path) = map.values.get(&FieldRef::parse("proc.exepath")?).cloned() {
+            let script = map.values.get(&FieldRef::parse("proc.script")?).cloned();
+            map.values
+                .entry(FieldRef::parse("proc.program")?)
+                .or_insert(script.unwrap_or(path));
+        }
         Ok(map)
     }
 

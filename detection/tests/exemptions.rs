@@ -1,5 +1,5 @@
-//! Checks that an attacker can't silence a built-in rule by choosing a name or by matching a weaker
-//! rule first.
+//! Checks the built-in rules' exemptions, and that an attacker can't silence a rule by choosing a
+//! name or by matching a weaker rule first.
 
 #![expect(
     clippy::unwrap_used,
@@ -180,4 +180,227 @@ fn notice_does_not_hide_a_warning() {
         priorities(&mut engine, event),
         [Priority::Notice, Priority::Warning]
     );
+}
+
+const DECLARATIONS: &str = "
+- {list: automation_accounts, items: [deploy], override: {items: append}}
+- {list: automation_jobs, items: [provision.timer], override: {items: append}}
+- {list: backup_and_audit_jobs, items: [backup.timer], override: {items: append}}
+- {list: build_images, items: [ci/builder], override: {items: append}}
+- {list: build_namespaces, items: [ci], override: {items: append}}
+";
+
+/// Each exemption, an event that it covers, and changes to that event that each end the exemption.
+/// Events are `FIELD=VALUE` pairs, and are on the host unless they have a `container.id`.
+const VOCABULARY: &[(&str, &str, &[&str])] = &[
+    (
+        "is_entrypoint",
+        "proc.is_entrypoint=true",
+        &["proc.is_entrypoint=false", "origin.kind=exec"],
+    ),
+    (
+        "is_system_program",
+        "proc.is_installed=true proc.exepath=/usr/bin/perl proc.script=/usr/sbin/adduser",
+        &[
+            "proc.is_installed=false",
+            "proc.script=/root/adduser",
+            "container.id=1",
+        ],
+    ),
+    (
+        "is_trusted_program",
+        "proc.is_installed=true proc.exepath=/usr/bin/a proc.trusted_program=/usr/bin/a",
+        &["proc.trusted_program=null"],
+    ),
+    (
+        "is_agent",
+        "proc.name=tiercel-agent proc.trusted_program=/a",
+        &["proc.trusted_program=null"],
+    ),
+    (
+        "is_service_launcher",
+        "proc.exepath=/lib/systemd/systemd-executor proc.is_installed=true proc.aname=systemd \
+         proc.pexepath=/lib/systemd/systemd",
+        &["proc.pexepath=/bin/sh", "proc.is_installed=false"],
+    ),
+    (
+        "run_by_maintenance_script",
+        "proc.trusted_lineage=/usr/sbin/logrotate",
+        &["container.id=1"],
+    ),
+    (
+        "run_by_package_manager",
+        "proc.trusted_lineage=/sbin/apk",
+        &["proc.aname=less", "proc.trusted_lineage=/usr/bin/apt"],
+    ),
+    (
+        "run_by_configuration_manager",
+        "proc.trusted_lineage=/usr/bin/puppet user.uid=0",
+        &["user.uid=1000", "origin.kind=login", "container.id=1"],
+    ),
+    (
+        "is_declared_automation",
+        "origin.kind=job origin.user=root origin.name=provision.timer",
+        &["origin.user=ann", "origin.name=other.timer"],
+    ),
+    (
+        "is_backup_or_audit",
+        "origin.kind=job origin.user=root origin.name=backup.timer",
+        &["origin.user=ann", "origin.kind=login"],
+    ),
+    (
+        "is_infrastructure",
+        "container.id=1 k8s.ns.name=kube-system container.image.repository=registry.k8s.io/kube-proxy proc.tty=0",
+        &["k8s.ns.name=shop", "origin.kind=exec", "proc.tty=1"],
+    ),
+    (
+        "in_build_container",
+        "container.id=1 container.image.repository=ci/builder origin.kind=exec",
+        &[
+            "container.image.repository=shop",
+            "origin.kind=login",
+            "container.mounts=/etc:/etc",
+        ],
+    ),
+    (
+        "in_build_container",
+        "container.id=1 k8s.ns.name=ci k8s.pod.labels=tiercel-build:true",
+        &["k8s.ns.name=shop", "k8s.pod.labels=app:shop"],
+    ),
+    ("is_build_account", "user.name=jenkins", &["container.id=1"]),
+    (
+        "run_by_image_builder",
+        "proc.trusted_lineage=/usr/bin/podman",
+        &["proc.aname=conmon"],
+    ),
+    (
+        "is_container_runtime",
+        "proc.name=dockerd proc.trusted_program=/usr/bin/dockerd",
+        &["proc.trusted_program=/srv/dockerd", "container.id=1"],
+    ),
+    (
+        "is_rootless_container_setup",
+        "evt.type=unshare user.uid=1000 proc.name=podman proc.is_installed=true",
+        &["evt.type=execve", "proc.is_installed=false"],
+    ),
+    (
+        "dotfile_copy_changed",
+        "proc.name=rsync proc.exepath=/usr/bin/rsync proc.is_installed=true fs.path.written=/srv/old/home/ann/.bashrc",
+        &["fs.path.written=/home/ann/.bashrc", "container.id=1"],
+    ),
+];
+
+/// Converts `FIELD=VALUE` pairs to an event. A later pair replaces an earlier one.
+fn event(pairs: &str) -> String {
+    let pairs = ["evt.type=rename", "container.id=host"]
+        .into_iter()
+        .chain(pairs.split_whitespace());
+    let fields = BTreeMap::from_iter(pairs.map(|pair| pair.split_once('=').unwrap()));
+    let member = |(field, value): (&str, &str)| match value {
+        "true" | "false" | "null" | "0" | "1000" => format!(r#""{field}": {value}"#),
+        _ => format!(r#""{field}": "{value}""#),
+    };
+    format!(
+        "{{{}}}",
+        Vec::from_iter(fields.into_iter().map(member)).join(", ")
+    )
+}
+
+fn engine_with(mut files: Vec<RuleFile>, text: String) -> Engine {
+    let name = "own.yaml".to_owned();
+    files.push(RuleFile { name, text });
+    Engine::new(RuleSet::load(&files, &LoadOptions::default()).0, context())
+}
+
+#[test]
+fn each_exemption_ends_where_it_should() {
+    for (name, covered, changes) in VOCABULARY {
+        let mut definitions = builtin_files();
+        definitions.retain(|file| !file.text.contains("\n- rule:"));
+        let rule = format!(
+            "- {{rule: R, desc: D, output: O, priority: INFO, condition: 'evt.type in (rename, unshare, execve) and {name}'}}"
+        );
+        let mut engine = engine_with(definitions, format!("{DECLARATIONS}{rule}"));
+        let mut is_exempt = |pairs: &str| !priorities(&mut engine, &event(pairs)).is_empty();
+
+        assert!(is_exempt(covered), "{name}");
+        for change in *changes {
+            assert!(
+                !is_exempt(&format!("{covered} {change}")),
+                "{name} with {change}"
+            );
+        }
+    }
+}
+
+#[test]
+fn declared_build_may_install_software_but_not_escape_or_steal() {
+    let mut engine = engine_with(builtin_files(), DECLARATIONS.to_owned());
+    let mut alerts = |pairs: &str| {
+        let pairs = format!("container.id=1 container.image.repository=ci/builder {pairs}");
+        !priorities(&mut engine, &event(&pairs)).is_empty()
+    };
+    let read = "evt.type=openat evt.is_open_read=true fd.typechar=f proc.name=cat";
+
+    for work in [
+        "fs.path.written=/usr/bin/tool",
+        "fs.path.written=/etc/tool.conf",
+        "evt.type=execve proc.exepath=/tmp/test proc.is_exe_upper_layer=true",
+        "evt.type=execve proc.name=sh proc.download.channel=pipe",
+    ] {
+        assert!(!alerts(work), "{work}");
+    }
+    for attack in [
+        "evt.type=mount",
+        "evt.type=setns proc.name=nsenter",
+        "evt.type=finit_module",
+        "evt.type=connect fd.typechar=u fd.name=/run/docker.sock",
+        "evt.type=execve proc.name=sh proc.args=-i proc.stdin.type=ipv4",
+        "evt.type=connect evt.rawres=0 fd.typechar=4 fd.sip=169.254.169.254 proc.name=curl",
+        "fs.path.written=/etc/kubernetes/manifests/a.yaml",
+        "fs.path.written=/etc/cron.d/a",
+        "fs.path.written=/usr/bin/tool container.mounts=/:/host",
+        &format!("{read} fd.name=/etc/kubernetes/pki/ca.key"),
+        &format!("{read} fd.name=/run/secrets/kubernetes.io/serviceaccount/token"),
+    ] {
+        assert!(alerts(attack), "{attack}");
+    }
+}
+
+impl Macros {
+    /// Returns the number of comparisons, and how deeply the macros nest.
+    fn measure(&self, expression: &Expression) -> (usize, usize) {
+        match expression {
+            Expression::And(parts) | Expression::Or(parts) => parts
+                .iter()
+                .map(|part| self.measure(part))
+                .fold((0, 0), |sum, part| (sum.0 + part.0, sum.1.max(part.1))),
+            Expression::Not(part) => self.measure(part),
+            Expression::Macro(name, _) => {
+                let (comparisons, depth) = self.measure(&self.0[name]);
+                (comparisons, depth + 1)
+            }
+            Expression::Check(_) | Expression::Expanded(..) => (1, 0),
+        }
+    }
+}
+
+#[test]
+fn conditions_stay_readable() {
+    let mut macros = Macros::default();
+    for file in builtin_files() {
+        for item in file.text.split("\n- ").skip(1) {
+            let (kind, name) = item.lines().next().unwrap().split_once(": ").unwrap();
+            for condition in conditions(item) {
+                let (comparisons, depth) = macros.measure(&condition);
+                assert!(
+                    comparisons <= 150 && depth <= 4,
+                    "{name}: {comparisons}, {depth} deep"
+                );
+                if kind == "macro" {
+                    macros.0.insert(name.to_owned(), condition);
+                }
+            }
+        }
+    }
 }

@@ -68,7 +68,7 @@ check_cluster() {
 
 # Prints a pattern for the alerts that configuration.md predicts for editing a file by hand.
 edited() { # edited HOST PATH
-  echo "(Agent process or files tampered with|File written under /etc|Tiercel internal: agent files modified) on $1: .*$2"
+  echo "(Agent process or files tampered with|File under /etc edited|Tiercel internal: agent files modified) on $1: .*$2"
 }
 
 check_prometheus() {

@@ -36,7 +36,7 @@ pub(super) const STEPS: &[AttackStep] = &[
     ),
     step(
         "service-takeover",
-        "Multiple warnings from a network service",
+        "Service takeover",
         "technique service 'echo x; uname; head /etc/shadow > /dev/null' > /dev/null",
     ),
     step(

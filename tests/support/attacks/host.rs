@@ -184,6 +184,11 @@ pub(super) const STEPS: &[AttackStep] = &[
         "touch /etc/tiercel-attack.conf; rm -f /etc/tiercel-attack.conf",
     ),
     step(
+        "etc-hidden",
+        "File under /etc edited",
+        "touch /etc/.tiercel-attack; rm -f /etc/.tiercel-attack",
+    ),
+    step(
         "root",
         "Escalation to root by unexpected program",
         "bash -c 'echo 4711 > /proc/self/loginuid; python3 -c \"import os; os.setuid(0)\"; true'",
