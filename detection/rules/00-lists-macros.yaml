@@ -236,7 +236,10 @@
 
 # How a mount of one of the host's own directories starts in container.mounts.
 - list: host_directory_mounts
-  items: ['",/:"', '",/etc:"', '",/root:"', '",/proc:"', '",/usr:"', '",/var/lib/kubelet:"']
+  items: [
+    '",/:"', '",/etc:"', '",/root:"', '",/proc:"', '",/usr:"', '",/var/lib/kubelet:"',
+    '",/etc/cron"', '",/etc/pam.d"', '",/etc/ssh:"', '",/etc/sudoers"', '",/var/spool/cron"'
+    ]
 
 # Writing to one of these files makes the kernel run a program as root on the host, outside of all namespaces.
 - list: kernel_helper_files

@@ -3,7 +3,7 @@
 - list: account_readers
   items: [
     account_tools, login_programs, systemd-tmpfile, systemd-userdbd, systemd-userwor, systemd-cryptse, nscd, nslcd, osqueryd, unhide, in.proftpd, proftpd,
-    cockpit-session, pg_ctlcluster, pg_createcluste, pg_dropcluster, pg_lsclusters, pg_upgradeclust, pg_renamecluste, pg_backupcluste, pg_restoreclust
+    cockpit-session
     ]
 
 - list: file_readers
@@ -17,10 +17,12 @@
      and (not proc.server.role exists or proc.program pmatch (library_directories))
      and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
+# Perl reads /etc/shadow whenever root looks up an account.
 - macro: is_expected_reader
   condition: >
     (is_system_program
      and (proc.real_name in (account_readers)
+          or (fd.nameraw = /etc/shadow and proc.exepath = /usr/bin/perl and proc.script exists and not proc.args contains shadow)
           or (fd.name pmatch (key_directories) and proc.real_name in (key_readers, web_servers, database_servers))
           or (fd.name startswith /etc/ssh/ and proc.real_name in (ssh-keygen, ssh-keysign))))
 
@@ -65,7 +67,9 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: diff, proc.is_installed: true, origin.kind: service, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: adduser, proc.exepath: /usr/bin/perl, proc.script: /usr/sbin/adduser, proc.is_installed: true, container.id: 3ad7b26ded6d, proc.sid: 14}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, fd.filename: shadow, proc.name: grpck, proc.args: -r /etc/shadow, proc.exepath: /usr/sbin/grpck, proc.is_installed: true, container.id: 3ad7b26ded6d}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, fd.nameraw: /etc/shadow, proc.name: piconv, proc.args: /usr/bin/piconv /etc/shadow, proc.exepath: /usr/bin/perl, proc.script: /usr/bin/piconv, proc.is_installed: true}
     quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, fd.nameraw: /etc/shadow, proc.name: psql, proc.args: /usr/bin/psql, proc.exepath: /usr/bin/perl, proc.script: /usr/bin/psql, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/ssl/private/a.key, proc.name: doveconf, proc.is_installed: true, origin.kind: service}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /usr/sbin/sshd, proc.is_installed: true}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/shadow, proc.name: sshd, proc.exepath: /x86_64-bottlerocket-linux-gnu/sys-root/usr/sbin/sshd, proc.is_installed: true}

@@ -42,7 +42,7 @@
     ((file_written_or_replaced and fs.path.written pmatch (cron_paths))
      or (moved_into_place and fs.path.written = /var/spool)
      or (program_started and proc.real_name = systemd-run and proc.args contains anyof (--on-calendar, --on-boot, --on-unit-)))
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint
     and not (proc.real_name in (cron, crond, anacron, atd) and is_system_program)
   output: Scheduled job changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -351,7 +351,7 @@
   condition: >
     ((file_written_or_replaced and (fs.path.written pmatch (/etc/pam.d, /etc/pam.conf, /etc/security, /etc/ssh/sshd_config, /etc/ssh/sshd_config.d, /etc/nsswitch.conf)))
      or (moved_into_place and fs.path.written = /etc/ssh))
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint
     and not (proc.real_name in (pam-auth-update, authselect, authconfig) and is_system_program)
   output: Authentication configuration changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed target=%fs.path.linked descriptor=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
@@ -378,7 +378,7 @@
   condition: >
     file_written_or_replaced and (fs.path.written in (/etc/sudoers, /etc/doas.conf) or fs.path.written pmatch (/etc/sudoers.d))
     and not (proc.real_name = visudo and is_system_program and (proc.args startswith -c or proc.args startswith --check))
-    and not is_managed_change
+    and not is_managed_change and outside_entrypoint
   output: Sudo policy changed | file=%fs.path.written syscall=%evt.type from=%fs.path.removed user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
   tags: [host, container, filesystem, mitre_persistence, mitre_privilege_escalation, T1548.003]

@@ -10,14 +10,16 @@ use tiercel_detection::event::{CodeSource, Process, file_name};
 /// `previous` is the process before the exec, and `is_first` marks the container's first program.
 pub(crate) fn includes(process: &Process, previous: &Process, is_first: bool) -> bool {
     let is_spelled_out = is_first || previous.is_shell() || is_argument_of(process, previous);
-    let has_known_code = match process.code_source().filter(|_| process.is_shell()) {
-        None => true,
-        Some(CodeSource::File(_)) => is_first || process.is_installed,
+    match process.code_source().filter(|_| process.is_shell()) {
+        None => is_spelled_out,
+        // A tool's hooks are scripts in the image too.
+        Some(CodeSource::File(_)) => {
+            is_first || (process.is_installed && (is_spelled_out || previous.is_entrypoint()))
+        }
         // A shell that loops over jobs runs each of them this way.
-        Some(CodeSource::Inline) => !previous.is_shell(),
+        Some(CodeSource::Inline) => is_spelled_out && !previous.is_shell(),
         Some(CodeSource::Stdin) => false,
-    };
-    is_spelled_out && has_known_code
+    }
 }
 
 /// For example, `tini -- start.sh` or `find -exec sed`. The kernel truncates the process name.
