@@ -111,12 +111,14 @@ impl State {
         let may_be_forged = |report: &Report| {
             triaged.novelty == Novelty::SecondSender && report.incident == triaged.incident
         };
-        let earlier = self.earlier_report(triaged, target);
-        if earlier.is_some_and(|report| !may_be_forged(&report)) {
+        let group = incident.incident_group;
+        if let Some(report) = self.repeats.get(alert, receiver, self.now)
+            && !may_be_forged(&report)
+            && self.repeats.record(group, alert, receiver, report)
+        {
             return None;
         }
-        let repeat_group = (target.audience.is_human() && incident.needs_decision())
-            .then_some(incident.incident_group);
+        let tracks_repeats = target.audience.is_human() && incident.needs_decision();
 
         // Describe the finding for this receiver.
         let number = finding.alerts;
@@ -127,7 +129,7 @@ impl State {
         if has_spread {
             entry.resource = resource_with_node(alert);
         }
-        let subject = Subject::for_target(target, incident.incident_group, &entry, policy);
+        let subject = Subject::for_target(target, group, &entry, policy);
 
         // Choose an action. In an overflow incident, unrelated alerts share one finding. They
         // aren't true duplicates, so count them in a summary instead of dropping them.
@@ -151,19 +153,12 @@ impl State {
         }
         let is_named = self.perform_action(action, receiver, subject, entry, policy, effects);
         self.log_notification(triaged, receiver, number, dedup_ms, is_named);
-        if let Some(group) = repeat_group.filter(|_| is_named) {
-            let is_recorded = self.repeats.record(group, triaged, receiver, self.now);
+        if tracks_repeats && is_named {
+            let report = Report::new(triaged, self.now);
+            let is_recorded = self.repeats.record(group, alert, receiver, report);
             self.counters.repeats_untracked += u64::from(!is_recorded);
         }
         Some(action)
-    }
-
-    /// Returns what the target has already heard of this activity, if its group is still unresolved.
-    fn earlier_report(&self, triaged: &TriagedAlert<'_>, target: &Target) -> Option<Report> {
-        triaged.alert.repeat_key?;
-        let group = self.incidents.get(triaged.incident)?.incident_group;
-        self.repeats
-            .get(group, triaged.alert, &target.receiver, self.now)
     }
 
     /// Makes the next alerts in these incidents' groups notify people again.
@@ -430,7 +425,8 @@ impl State {
             .finding(triaged.incident, alert.fingerprint)?;
         let Some(reported) = finding.last_reported else {
             let mut targets = alert.targets.iter();
-            let earlier = targets.find_map(|target| self.earlier_report(triaged, target));
+            let earlier =
+                targets.find_map(|target| self.repeats.get(alert, &target.receiver, self.now));
             return Some(earlier?.alert);
         };
 

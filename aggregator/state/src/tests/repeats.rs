@@ -80,3 +80,14 @@ fn notification_that_a_silence_canceled_does_not_count() {
     let silence = "silence 1 86400 86401 rule=read";
     assert_eq!(daily(&[BACKUP, silence, BACKUP]), "slack slack");
 }
+
+#[test]
+fn run_that_starts_with_another_alert_is_still_a_repeat() {
+    let run = "direct nightly/read->slack nightly/write->slack";
+    let reversed = "direct nightly/write->slack nightly/read->slack";
+    let resolve = "resolve nightly true_positive";
+    assert_eq!(
+        daily(&[run, reversed, resolve, run]),
+        "slack slack - - slack slack"
+    );
+}
