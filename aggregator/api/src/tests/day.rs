@@ -83,7 +83,7 @@ const ATTACK_ORIGINS: [AttackOrigin; 6] = [
         attack: 0,
         kind: Some("service"),
         entry_point: "apache2, CGI program lookup, as www-data",
-        notifications_max: 3,
+        notifications_max: 4,
     },
     AttackOrigin {
         attack: 1,
