@@ -1,6 +1,6 @@
 //! Tests for the silences proposed when an incident is resolved as expected.
 
-use tiercel_alert::{Alert, FieldValue, Priority, Timestamp};
+use tiercel_alert::{Alert, FieldValue, Timestamp};
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_proto::v1::agent_request;
 
@@ -523,12 +523,6 @@ fn recorded_alerts(name: &str, changes: &[(&str, &str)]) -> Vec<Alert> {
             if let Some((_, text)) = changes.iter().find(|(name, _)| **name == **field) {
                 *value = FieldValue::Text((*text).into());
             }
-        }
-
-        // The recording predates the separate rule for sudoers files.
-        if alert.rule.starts_with("Account database") && alert.output.contains("/etc/sudoers.d/") {
-            alert.rule = "Sudo policy changed".into();
-            alert.priority = Priority::Warning;
         }
     }
     alerts

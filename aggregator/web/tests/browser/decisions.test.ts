@@ -250,7 +250,7 @@ test.each(["queue", "page"])(
   async (view) => {
     const hostname = `busy-${view}`;
     const origin = login(view, `192.0.2.${view.length}`);
-    await send(makeAlert(hostname, origin, "File written under /etc", "vim /etc/hosts"));
+    await send(makeAlert(hostname, origin, "File under /etc edited", "vim /etc/hosts"));
     await page.goto(`/?q=${hostname}`);
     await page.getByRole("row", { name: hostname }).focus();
     if (view === "page") {
@@ -316,7 +316,7 @@ test("pressing S prefills the silence form with the group's origin", async () =>
 
 test("silences routine administration but shows it in a later timeline", async () => {
   const alice = login("alice", "192.0.2.10");
-  await send(makeAlert("app-1", alice, "File written under /etc", "vim /etc/hosts"));
+  await send(makeAlert("app-1", alice, "File under /etc edited", "vim /etc/hosts"));
   await openIncidentOn("app-1");
   await page.getByRole("button", { name: "Resolve…" }).click();
   await page.getByLabel("This is expected").check();

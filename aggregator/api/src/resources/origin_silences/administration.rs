@@ -12,7 +12,7 @@ pub(super) const RULES: [&str; 12] = [
     "Account created",
     "Account granted privileges or login access",
     "Agent restarted after an alert",
-    "File written under /etc",
+    "File under /etc edited",
     "SSH authorized keys changed",
     "Scheduled job changed",
     "Sensitive file read by unexpected program",
