@@ -13,11 +13,11 @@ const INTRODUCTION: &str = "# What the built-in rules detect
 
 `make bench-detection` runs [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) tests on disposable Debian systems. A test
 *notifies* if an alert reports the technique itself, rather than a side effect, at Warning priority or higher. Those are the alerts that
-the default route sends to a person. These results are from January 4, 2027, with all three rule sets running on the Tiercel agent:
+the default route sends to a person. These results are from January 5, 2027, with all three rule sets running on the Tiercel agent:
 
 | Rule set | Malicious tests that notify (out of 84) | Detected at any priority | Benign-looking tests flagged (out of 18) |
 |---|---|---|---|
-| Built-in rules | 70 (83%) | 74 | 0 |
+| Built-in rules | 68 (81%) | 74 | 0 |
 | Falco's stable rules | 7 (8%) | 7 | 0 |
 | Falco's stable, incubating and sandbox rules | 22 (26%) | 31 | 2 |
 
@@ -25,7 +25,8 @@ the default route sends to a person. These results are from January 4, 2027, wit
 attacks. The tests run on a host, while many of Falco's rules target containers. Six tests are FreeBSD or Red Hat variants of other
 tests, and five of those are detected.
 
-Four tests raise only a notice: T1078.003#8 and T1136.001#1 create an account, and T1548.001#5 and T1548.001#6 set a setgid bit.
+Six tests raise only a notice: T1078.003#8 and T1136.001#1 create an account, T1548.001#5 and T1548.001#6 set a setgid bit, and T1685#3
+and T1686#16 edit a file under `/etc` during a login.
 
 The built-in rules miss these tests:
 
@@ -41,14 +42,24 @@ and 2 from Elastic's cortado (352ac27d). The built-in rules detect 19, compared 
 The built-in rules initially missed a search for `.aws/credentials`, which has since been fixed. They still miss a shell that closes its
 connection before it becomes interactive. One of the four benign event-generator tests raises a notice.
 
-`make test-workloads` runs 60 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
+## Noise
+
+`make bench-noise` runs an ordinary fleet for six simulated days, with no tuning and no triage. Its two hosts run containers, a cloud SDK,
+CI jobs, applications that shell out, cron jobs and monitoring agents, and an administrator works on them. A real aggregator sends warnings
+to chat and critical alerts to a pager:
+
+| | New threads | Replies | Pages |
+|---|---|---|---|
+| Day 1 | 4 | 3 | 0 |
+| Days 2 to 6 | 0 | 0 | 0 |
+
+The first day's threads are about undeclared CI jobs and a backup of `/etc`.
+
+`make test-workloads` runs 61 routine workloads using real tools such as Ansible, certbot, restic and PostgreSQL. None of them
 raises an Error alert, and none raises a Warning alert once you [declare your automation](../tasks/automation.md).
 
-Other software can still cause false positives. The following weren't tested, but the rule conditions suggest that they will: Galera state
-transfers, WAL-G run through `envdir`, kube-proxy with IPVS, `lxc-attach`, vsftpd in a container, EC2 Instance Connect, and SSSD with Kerberos.
-Build servers and web terminals can raise [critical alerts](provenance.md#network-servers), because they accept connections and run
-arbitrary commands.
-If you see a false positive, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
+The rules were developed against this fleet and these workloads too, so expect [false positives](known-limitations.md#false-positives).
+If you see one, [add an exception](../tasks/writing-rules.md#disable-or-modify-a-rule).
 
 ## ATT&CK techniques
 

@@ -418,7 +418,7 @@
 - id: T1685#3
   label: alert
   effect: grep -q Storage=none /etc/systemd/journald.conf
-  relevant_rules: [File written under /etc, Logging or security service stopped, Write below etc]
+  relevant_rules: [File under /etc edited, File written under /etc, Logging or security service stopped, Write below etc]
 - id: T1685#4
   label: alert
   effect: '! systemctl is-enabled rsyslog'
@@ -442,7 +442,7 @@
 - id: T1686#16
   label: alert
   effect: grep -q 'A COMMENT' /etc/default/ufw
-  relevant_rules: [File written under /etc, Write below etc]
+  relevant_rules: [File under /etc edited, File written under /etc, Write below etc]
 - id: T1686#18
   label: alert
   prepare: iptables -A INPUT -p tcp --dport 23 -j DROP
