@@ -26,11 +26,12 @@ fn daily(commands: &[&str]) -> String {
             let Effect::Record(record) = effect else {
                 continue;
             };
-            results.push(match record.outcome {
-                AlertOutcome::Notified { receivers } => receivers.join(","),
-                AlertOutcome::Duplicate { .. } => "-".to_owned(),
-                other => panic!("unexpected outcome {other:?}"),
-            });
+            if let AlertOutcome::Notified { receivers } = record.outcome {
+                results.push(receivers.join(","));
+            } else {
+                assert!(matches!(record.outcome, AlertOutcome::Duplicate { .. }));
+                results.push("-".to_owned());
+            }
         }
     }
     results.join(" ")
