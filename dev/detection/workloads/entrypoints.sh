@@ -18,9 +18,10 @@ echo "app:x:4711:0::/app:/sbin/nologin" >>/etc/passwd
 cp /usr/share/ca-certificates/mozilla/ISRG_Root_X1.crt /usr/local/share/ca-certificates/shop.crt
 update-ca-certificates
 echo '@daily true' | crontab -u www-data -
-keytool -importcert -noprompt -cacerts -alias shop -file /usr/local/share/ca-certificates/shop.crt
+keytool -importcert -noprompt -cacerts -storepass changeit -alias shop \
+  -file /usr/local/share/ca-certificates/shop.crt
 python3 "$(echo /usr/share/python-wheels/pip-*.whl)/pip" install --quiet --break-system-packages \
-  --no-index --ignore-installed /var/cache/mirror/wheel-*.whl
+  --no-index --no-deps --ignore-installed /var/cache/mirror/wheel-*.whl
 exec wheel version
 END
 }
