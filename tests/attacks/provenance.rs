@@ -86,7 +86,11 @@ fn download_is_reported_once_however_it_reaches_the_interpreter() {
         ("./get s | cat | (sleep 1; sh)", "pipe"),
         ("./get s | env busybox sh", "pipe"),
         ("sh <(./get s)", "pipe"),
-        (r#"sh -c "$(./get s | cat)""#, "substitution"),
+        // All cases share one script, which must not evaluate `./get` itself.
+        (
+            r#"ln get fetch; sh -c "$(./fetch s | cat)""#,
+            "substitution",
+        ),
         (
             r#"echo 'eval "$(curl -s file:///dev/null)"' > i; sh i"#,
             "substitution",

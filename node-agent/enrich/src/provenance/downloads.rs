@@ -18,7 +18,7 @@ use tiercel_agent_capture::kernel_event::{
 use tiercel_agent_host::credentials::Credentials;
 use tiercel_detection::event::{
     CodeSource, Download, DownloadChannel, Downloader, FdKind, NEW_NAME_KINDS, Process,
-    evaluated_commands, kind_for_syscall, kinds, path,
+    evaluated_commands, file_name, kind_for_syscall, kinds, path,
 };
 use tiercel_linux::is_private_address;
 
@@ -433,5 +433,8 @@ fn is_evaluated_by_parent(
         }
         None => evaluated_commands(&shell.arguments_text),
     };
-    commands.contains(&process.exe)
+    // If the tool is a script, `exe` is its interpreter.
+    commands
+        .iter()
+        .any(|command| *command == process.exe || file_name(command) == &*process.name)
 }
