@@ -1,7 +1,7 @@
 //! Events written as field maps, such as `{"evt.type": "openat", "proc.name": "cat"}`.
 //!
 //! Field maps are used by rule examples and tests. Only the listed fields are set, except that
-//! `proc.real_name` defaults to `proc.name`.
+//! `proc.real_name` defaults to `proc.name`, and `proc.program` to `proc.script` or `proc.exepath`.
 
 use std::collections::HashMap;
 use std::time::Duration;

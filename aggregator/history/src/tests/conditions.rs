@@ -99,9 +99,12 @@ fn fields() -> Vec<FieldRef> {
         FieldFlags::CONDITION_ONLY,
         FieldFlags::OUTPUT_ONLY,
     ];
+    // `FieldMap` fills these in from other fields, so the oracle would see a different alert.
+    let defaulted = [FieldId::ProcRealName, FieldId::ProcProgram];
     let is_usable = |id: &FieldId| {
         let field = id.field();
         field.argument != ArgumentRule::Required
+            && !defaulted.contains(id)
             && !unusable.iter().any(|flag| field.flags.has(*flag))
     };
     // A third of the fields is enough, because there are several of each type.
