@@ -36,7 +36,7 @@ END
 
 # Creates the files that the manual assumes the reader already has.
 create_files() {
-  cat "$root"/detection/rules/{00-lists-macros,03-declarations}.yaml >falco_rules.yaml
+  cat "$root"/detection/rules/{00-lists-macros,03-declarations,04-exemptions,05-common-macros}.yaml >falco_rules.yaml
   cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
   cp "$root/tests/operations/import/falcosidekick.yaml" config.yaml
   cp "$root/dev/demo/demo.tcap" work.tcap
