@@ -225,7 +225,7 @@ test_rule_update() {
   # Alerts arrive in order, so any tampering alert would come before this one.
   kubectl -n "$namespace" run updated --image "$(agent_image)" --restart Never --command -- \
     sh -c "echo >/etc/shadow; cat /etc/shadow; sleep 5"
-  expect has_owner updated
+  expect has_alert_from updated
   ctl alerts list --rule 'Tiercel internal*' --output json >internal.json
   ! grep -F 'agent files modified' internal.json || exit 1
 
@@ -234,6 +234,8 @@ test_rule_update() {
     sh -c ': >"$0" && rm "$0"' /var/lib/tiercel/spool/planted
   expect is_reported_as_modified /var/lib/tiercel/spool/planted
 }
+
+has_alert_from() { ctl alerts list --condition "k8s.pod.name = $1" --output json | grep -F "$1"; }
 
 is_reported_as_modified() {
   ctl alerts list --rule 'Tiercel internal: agent files modified' --output json | grep -F "$1"
