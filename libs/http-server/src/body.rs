@@ -2,16 +2,20 @@
 //! is *charged* to the client's connection (see [`Charge`]).
 
 use std::future::Future as _;
+use std::io::{self, BufRead, Read};
 use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
+use axum::http::request::Parts;
 use http_body_util::BodyExt as _;
-use hyper::body::{Body as HttpBody, Frame, Incoming, SizeHint};
+use hyper::body::{Body as HttpBody, Buf as _, Frame, Incoming, SizeHint};
 use parking_lot::Mutex;
+use tokio::runtime::Handle;
 use tokio::time::{Sleep, sleep, timeout};
 
 use crate::ledger::{Account, Charge};
@@ -37,20 +41,88 @@ pub enum BodyError {
 /// charged for.
 pub async fn read_body(mut body: Body, bytes_max: usize) -> Result<Vec<u8>, BodyError> {
     let mut blocks = Blocks::default();
+    while let Some(data) = next_data(&mut body).await? {
+        if blocks.len() + data.len() > bytes_max {
+            return Err(BodyError::TooLarge { bytes_max });
+        }
+        blocks.extend(&data);
+    }
+    Ok(blocks.into_vec())
+}
+
+/// Returns the next nonempty chunk of a body, or `None` at its end.
+async fn next_data(body: &mut Body) -> Result<Option<Bytes>, BodyError> {
     while let Some(frame) = body.frame().await {
         let frame = frame.map_err(|error| match error.into_inner().downcast() {
             Ok(error) => *error,
             Err(error) => BodyError::Incomplete(error.to_string()),
         })?;
-
-        let data = frame.data_ref().map_or(&[][..], |data| data);
-        if blocks.len() + data.len() > bytes_max {
-            return Err(BodyError::TooLarge { bytes_max });
+        if let Some(data) = frame.into_data().ok().filter(|data| !data.is_empty()) {
+            return Ok(Some(data));
         }
-        blocks.extend(data);
     }
-    Ok(blocks.into_vec())
+    Ok(None)
 }
+
+/// Reads a request body of any size on a blocking thread. Its I/O errors wrap a [`BodyError`].
+#[derive(Debug)]
+pub struct BodyReader {
+    unread: Bytes,
+    body: Body,
+    runtime: Handle,
+}
+
+impl BodyReader {
+    /// Waits until the whole body or its first `buffered_bytes` have arrived. The client is charged
+    /// only for that much.
+    pub async fn new(
+        request: &Parts,
+        mut body: Body,
+        buffered_bytes: usize,
+    ) -> Result<Self, BodyError> {
+        let mut blocks = Blocks::default();
+        while blocks.len() < buffered_bytes
+            && let Some(data) = next_data(&mut body).await?
+        {
+            blocks.extend(&data);
+        }
+
+        if let Some(Streaming(is_streaming)) = request.extensions.get() {
+            is_streaming.store(true, Ordering::Relaxed);
+        }
+        Ok(Self {
+            unread: blocks.into_vec().into(),
+            body,
+            runtime: Handle::current(),
+        })
+    }
+}
+
+impl BufRead for BodyReader {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        if self.unread.is_empty() {
+            let data = self.runtime.block_on(next_data(&mut self.body));
+            self.unread = data.map_err(io::Error::other)?.unwrap_or_default();
+        }
+        Ok(&self.unread)
+    }
+
+    fn consume(&mut self, count: usize) {
+        self.unread.advance(count);
+    }
+}
+
+impl Read for BodyReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        let count = self.fill_buf()?.read(buffer)?;
+        self.consume(count);
+        Ok(count)
+    }
+}
+
+/// Whether the handler has stopped keeping the body data that it receives.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Streaming(Arc<AtomicBool>);
 
 /// How long a response waits for the rest of a request body that the handler didn't read.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(1);
@@ -115,6 +187,7 @@ pub(crate) struct RequestBody {
     progress: Progress,
     /// The charge for the bytes received so far. The server holds it until the handler responds.
     charge: Arc<Charge>,
+    pub(crate) streaming: Streaming,
     unread: Option<UnreadData>,
     /// The maximum charge for a gRPC message whose length prefix has arrived, but whose content
     /// hasn't. Without this cap, a client could get others evicted by announcing a huge message
@@ -151,6 +224,7 @@ impl RequestBody {
             inner,
             progress,
             charge,
+            streaming: Streaming::default(),
             unread,
             announced_bytes_max: limits.buffered_bytes_max / 8,
             read_buffer_bytes_max: limits.headers_bytes_max as usize,
@@ -166,6 +240,7 @@ impl RequestBody {
         }
 
         match &mut self.progress {
+            Progress::Buffered(_) if self.streaming.0.load(Ordering::Relaxed) => {}
             Progress::Buffered(received) => {
                 *received += data.len();
                 let read_buffer_bytes = (*received).min(self.read_buffer_bytes_max);

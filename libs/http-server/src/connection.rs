@@ -490,6 +490,7 @@ impl Connection {
                 unread,
                 on_timeout,
             );
+            head.extensions.insert(body.streaming.clone());
             let discards_rest =
                 head.version == Version::HTTP_2 && matches!(limits.protocol, Protocol::Http { .. });
 

@@ -21,7 +21,7 @@ mod listener;
 mod server;
 mod unread;
 
-pub use body::{BodyError, read_body};
+pub use body::{BodyError, BodyReader, read_body};
 pub use connection::{CloseWatcher, mark_authenticated, remote_address};
 pub use json::Json;
 pub use limits::{Limits, Protocol};

@@ -14,10 +14,11 @@ use std::time::{Duration, Instant, SystemTime};
 use axum::Router;
 use axum::body::Body;
 use axum::http::StatusCode;
+use axum::http::request::Parts;
 use axum::routing::{get, post};
 use rustls::ServerConfig;
 use tiercel_certs::{Ca, DEFAULT_TRUST_DOMAIN, Request, Validity};
-use tiercel_http_server::{Limits, Protocol, RunningServer, Server, read_body};
+use tiercel_http_server::{BodyReader, Limits, Protocol, RunningServer, Server, read_body};
 use tiercel_tls::{HttpsFiles, Rejections, Role};
 use tokio::task::spawn_blocking;
 
@@ -369,6 +370,24 @@ async fn cancels_request_on_disconnect_if_configured() {
         assert_eq!(
             drops.load(Ordering::Relaxed),
             usize::from(cancel_on_disconnect)
+        );
+    }
+}
+
+#[test]
+fn streamed_body_can_exceed_the_memory_limit() {
+    let count = async |request: Parts, body: Body| {
+        let mut reader = BodyReader::new(&request, body, 64 << 10).await.unwrap();
+        let copy = move || std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
+        format!("{} bytes", spawn_blocking(copy).await.unwrap())
+    };
+    let server = TestServer::with_router(LIMITS, None, Router::new().route("/count", post(count)));
+
+    for bytes in [0, 7, 8 * LIMITS.buffered_bytes_max] {
+        let response = server.response_to(&upload_request(bytes, bytes));
+        assert!(
+            response.ends_with(&format!("\n{bytes} bytes")),
+            "{response}"
         );
     }
 }

@@ -3,6 +3,7 @@
 //! `split` cuts the input into JSON documents, `parse` finds the records in each document, and
 //! `intake` counts the records and passes their events to detection.
 
+mod cut_lists;
 mod file;
 mod gke;
 mod health;

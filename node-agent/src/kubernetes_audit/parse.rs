@@ -6,6 +6,7 @@ use serde_json::{Value as Json, json};
 use tiercel_alert::Timestamp;
 use tiercel_detection::event::AuditEvent;
 
+use super::cut_lists::LIST_KEYS;
 use super::gke;
 use super::raw_json::{DEPTH_MAX, RawJson, Tree};
 use super::split::{DOCUMENT_BYTES_MAX, find_appended_object};
@@ -150,9 +151,7 @@ impl Envelope {
                 // The items in an `EventList` have no `kind`.
                 "auditID" | "stageTimestamp" => return Some(Content::Event),
                 "protoPayload" | "logName" => content = Some(Content::GkeEntry),
-                "items" | "records" | "logEvents" | "resourceLogs" | "scopeLogs" | "logRecords" => {
-                    content = Some(Content::List(value));
-                }
+                key if LIST_KEYS.contains(&key) => content = Some(Content::List(value)),
                 "message" => content = content.or(Some(Content::Message(value))),
                 "properties" => content = value.get("log").map(Content::Message).or(content),
                 "body" => content = content.or(Some(Content::OtlpBody(value))),

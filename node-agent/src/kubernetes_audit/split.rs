@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 
 use super::raw_json::Nesting;
 
-/// Maximum size of a request body, or of a document in a tailed file. Falco has the same limit.
+/// Longer documents are truncated. Falco has the same limit.
 pub(super) const DOCUMENT_BYTES_MAX: usize = 12 << 20;
 
 /// Joins lines until all brackets are closed, so that a pretty-printed document stays in one piece.

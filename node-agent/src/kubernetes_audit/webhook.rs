@@ -2,10 +2,11 @@
 //!
 //! Overflow policy: each request carries one batch of events, and its response is sent only after
 //! their alerts are stored. While [`BATCHES_MAX`] batches are pending, additional requests are
-//! counted and rejected with status 429. The sender retries those requests.
+//! counted and rejected with status 429. The sender retries those requests. Only the start of a
+//! large batch is buffered, and the rest is read while it is evaluated.
 
 use std::fmt;
-use std::io::{self, Read as _};
+use std::io::{self, BufRead, BufReader, Read as _};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -24,12 +25,13 @@ use parking_lot::Mutex;
 use ring::digest::{SHA256, digest};
 use rustls::ServerConfig;
 use tiercel_http_server::{
-    BodyError, Limits, Protocol, RunningServer, Server, mark_authenticated, read_body,
+    BodyError, BodyReader, Limits, Protocol, RunningServer, Server, mark_authenticated,
 };
 use tiercel_tls::{HttpsFiles, check_validity};
 use tokio::sync::Semaphore;
 use tracing::{error, info, warn};
 
+use super::cut_lists::ListCutter;
 use super::health::report_loss;
 use super::intake::{Intake, NotStored};
 use super::metrics::{RecordCounts, count_rejected};
@@ -47,6 +49,13 @@ const CONNECTIONS_MAX: usize = 64;
 /// Maximum number of batches awaiting evaluation.
 const BATCHES_MAX: usize = 4;
 
+/// How much of a batch must have arrived before its evaluation starts.
+const BUFFERED_BYTES_MAX: usize = DOCUMENT_BYTES_MAX;
+
+/// Keeps a small request from occupying the input for minutes. Only log shippers compress their
+/// batches, and they limit them by size.
+const DECOMPRESSED_BYTES_MAX: usize = 96 << 20;
+
 const LIMITS: Limits = Limits {
     protocol: Protocol::Http {
         cancel_on_disconnect: false,
@@ -57,9 +66,9 @@ const LIMITS: Limits = Limits {
     headers_bytes_max: 32 << 10,
     // Matches the API server's default timeout.
     body_timeout: Duration::from_secs(30),
-    // Pending batches count against this limit. Leave room for one more body so that its request
-    // can be read and rejected with status 429.
-    buffered_bytes_max: (BATCHES_MAX + 1) * DOCUMENT_BYTES_MAX,
+    // Pending batches count against this limit. Leave room for overhead and one more body, so that
+    // its request can be read and rejected with status 429.
+    buffered_bytes_max: (BATCHES_MAX + 2) * BUFFERED_BYTES_MAX,
 };
 
 const RETRY_AFTER_SECONDS: &str = "1";
@@ -178,12 +187,12 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
         return reject("content_type", (status, "expected application/json"));
     }
 
-    let body = match read_body(body, DOCUMENT_BYTES_MAX).await {
+    let body = match BodyReader::new(&request, body, BUFFERED_BYTES_MAX).await {
         Ok(body) => body,
         Err(error) => return reject_body(&error),
     };
 
-    // Acquire the permit after reading the body, so that slow clients can't exhaust the permits.
+    // Acquire the permit after buffering the body, so that slow clients can't exhaust the permits.
     let Ok(_permit) = state.batch_permits.try_acquire() else {
         return reject_as_busy();
     };
@@ -194,18 +203,20 @@ async fn receive(State(state): State<Arc<WebhookState>>, request: Parts, body: B
         .unwrap_or_else(|_| reject_as_busy())
 }
 
-fn evaluate(body: Vec<u8>, intake: &mut Intake) -> Response {
-    let body = match decompress(body) {
-        Ok(body) => body,
-        Err(error) => return reject_body(&error),
-    };
-
-    let mut splitter = Splitter::new(body.as_slice(), DOCUMENT_BYTES_MAX);
-    while let Some(document) = splitter.next_document().expect("reading memory can't fail") {
-        intake.add_document(&document);
+fn evaluate(body: BodyReader, intake: &mut Intake) -> Response {
+    let read_result = add_documents(body, intake);
+    let commit_result = intake.commit();
+    if let Err(error) = read_result {
+        report_loss(&format!(
+            "failed to read the rest of an audit batch: {error}; reduce the sender's batch size"
+        ));
+        let error = error.downcast();
+        return reject_body(
+            &error.unwrap_or_else(|other| BodyError::Incomplete(other.to_string())),
+        );
     }
 
-    match intake.commit() {
+    match commit_result {
         // After a 400, syslog-ng would resend this batch forever and hold back all later ones.
         Ok(RecordCounts {
             events: 0,
@@ -220,21 +231,29 @@ fn evaluate(body: Vec<u8>, intake: &mut Intake) -> Response {
     }
 }
 
-fn decompress(body: Vec<u8>) -> Result<Vec<u8>, BodyError> {
-    if !body.starts_with(&GZIP_MAGIC) {
-        return Ok(body);
+fn add_documents(mut body: BodyReader, intake: &mut Intake) -> io::Result<()> {
+    if !body.fill_buf()?.starts_with(&GZIP_MAGIC) {
+        return add_text(body, intake);
     }
 
-    let bytes_max = DOCUMENT_BYTES_MAX;
-    let mut text = Vec::new();
-    MultiGzDecoder::new(body.as_slice())
-        .take(bytes_max as u64 + 1)
-        .read_to_end(&mut text)
-        .map_err(|error| BodyError::Incomplete(error.to_string()))?;
-    if text.len() > bytes_max {
-        return Err(BodyError::TooLarge { bytes_max });
+    let mut text = MultiGzDecoder::new(body).take(DECOMPRESSED_BYTES_MAX as u64);
+    add_text(BufReader::new(&mut text), intake)?;
+    if text.limit() == 0 {
+        let bytes_max = DECOMPRESSED_BYTES_MAX;
+        return Err(io::Error::other(BodyError::TooLarge { bytes_max }));
     }
-    Ok(text)
+    Ok(())
+}
+
+fn add_text(text: impl BufRead, intake: &mut Intake) -> io::Result<()> {
+    // A truncated line keeps its last byte. A brace there could pass part of a request off as an
+    // appended event.
+    let lines = ListCutter::new(text).chain(&b"\n"[..]);
+    let mut splitter = Splitter::new(BufReader::new(lines), DOCUMENT_BYTES_MAX);
+    while let Some(document) = splitter.next_document()? {
+        intake.add_document(&document);
+    }
+    Ok(())
 }
 
 /// Reads the file each time, so that the token can be rotated without a restart.
@@ -261,12 +280,9 @@ fn is_json(request: &Parts) -> bool {
 fn reject_body(error: &BodyError) -> Response {
     match error {
         BodyError::Incomplete(_) => reject("body", (StatusCode::BAD_REQUEST, "incomplete body")),
-        BodyError::TooLarge { bytes_max } => {
-            let message = format!("body exceeds {bytes_max} bytes");
-            report_loss(&format!(
-                "rejected audit events: {message}; reduce the sender's batch size"
-            ));
-            reject("too_large", (StatusCode::UNPROCESSABLE_ENTITY, message))
+        BodyError::TooLarge { .. } => {
+            let status = StatusCode::UNPROCESSABLE_ENTITY;
+            reject("too_large", (status, error.to_string()))
         }
         BodyError::Timeout(_) => reject("timeout", StatusCode::REQUEST_TIMEOUT),
     }

@@ -5,7 +5,7 @@
 mod generated;
 
 use std::fs;
-use std::io::Write as _;
+use std::io::{self, Write as _};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -15,6 +15,7 @@ use parking_lot::Mutex;
 use serde_json::{Value as Json, json};
 use tiercel_detection::event::AuditEvent;
 
+use super::cut_lists::{ListCutter, PIECE_BYTES};
 use super::health::InputHealth;
 use super::intake::{AuditSink, Intake, NotStored};
 use super::raw_json::VALUES_MAX;
@@ -251,11 +252,35 @@ fn padding_cannot_hide_an_event() {
 #[test]
 fn oversized_line_is_not_buffered() {
     let text = format!("{}\n{{}}\n", "x".repeat(100));
-    let reader = std::io::BufReader::with_capacity(7, text.as_bytes());
+    let reader = io::BufReader::with_capacity(7, text.as_bytes());
     let mut splitter = Splitter::new(reader, 4);
     assert_eq!(splitter.next_document().unwrap().unwrap(), b"xxxx\n");
     assert_eq!(splitter.next_document().unwrap().unwrap(), b"{}\n");
     assert_eq!(splitter.bytes_returned, text.len() as u64);
+}
+
+#[test]
+fn only_the_outermost_list_is_cut() {
+    let record = format!(r#"{{"x":"{}],\"","items":[1,2]}}"#, "x".repeat(PIECE_BYTES));
+    for (layout, expected) in [
+        ("[A,A]", "[A]\n[A]"),
+        ("[1,A,2,3]", "[1,A]\n[2,3]"),
+        (
+            r#"{"a":["["],"items":[A,A],"b":[1,2]}"#,
+            concat!(
+                r#"{"a":["["],"items":[A]}"#,
+                "\n",
+                r#"{"a":["["],"items":[A],"b":[1,2]}"#
+            ),
+        ),
+        ("{\"cut\n[A,A]", "{\"cut\n[A]\n[A]"),
+        (r#"{"requestObject":[A,A]}"#, r#"{"requestObject":[A,A]}"#),
+        (r#"{"a":{"items":[A,A]}}"#, r#"{"a":{"items":[A,A]}}"#),
+    ] {
+        let input = layout.replace('A', &record);
+        let output = io::read_to_string(ListCutter::new(input.as_bytes())).unwrap();
+        assert_eq!(output.replace(&record, "A"), expected);
+    }
 }
 
 fn otlp(body: &Json) -> Json {
@@ -605,20 +630,13 @@ async fn webhook_status_tells_the_sender_whether_to_retry() {
         200
     );
 
-    // A wrong content type, invalid JSON, an oversized body and a wrong method are all rejected.
+    // A wrong content type, invalid JSON and a wrong method are all rejected.
     assert_eq!(
         send("text/plain", event_json("x")).await.unwrap().status(),
         415
     );
     assert_eq!(
         send("application/json", "{".to_owned())
-            .await
-            .unwrap()
-            .status(),
-        422
-    );
-    assert_eq!(
-        send("application/json", " ".repeat(DOCUMENT_BYTES_MAX + 1))
             .await
             .unwrap()
             .status(),
@@ -638,5 +656,32 @@ async fn webhook_status_tells_the_sender_whether_to_retry() {
         (429, "1")
     );
     assert_eq!(ids(&recorder.take()), ["a", "b", "c", "too much"]);
+    webhook.stop().await;
+}
+
+#[actix::test]
+async fn large_batch_costs_only_its_oversized_event() {
+    let recorder = Recorder::default();
+    let webhook = recorder.webhook(None);
+    let padded = |id, bytes| json!({"auditID": id, "verb": "get", "x": "x".repeat(bytes)});
+
+    let items = [
+        padded("first", 0),
+        padded("oversized", DOCUMENT_BYTES_MAX),
+        padded("large", 2 * PIECE_BYTES),
+        padded("last", 0),
+    ];
+    let request = reqwest::Client::new()
+        .post(format!("http://{}/k8s-audit", webhook.address))
+        .header("Content-Type", "application/json")
+        .body(json!({"kind": "EventList", "items": items}).to_string());
+    assert_eq!(request.send().await.unwrap().status(), 200);
+
+    let (truncated, whole): (Vec<_>, Vec<_>) = recorder
+        .take()
+        .into_iter()
+        .partition(AuditEvent::is_truncated);
+    assert_eq!(ids(&truncated), ["oversized"]);
+    assert_eq!(ids(&whole), ["first", "large", "last"]);
     webhook.stop().await;
 }
