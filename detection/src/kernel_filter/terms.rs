@@ -59,14 +59,18 @@ impl Term {
             }
         }
 
-        // If the term is full, evict the `Quantity::Descriptor` test to make room for a path test.
-        // The descriptor test typically rejects only failed syscalls, which are rare, so the path
-        // test is far more selective.
+        // If the term is full, make room for a path test by evicting one that rejects only failed
+        // syscalls. The path test is far more selective.
+        let position = |evicted| {
+            let mut tests = self.0.iter();
+            tests.position(
+                |test| matches!(test, KernelTest::Number(quantity, _) if *quantity == evicted),
+            )
+        };
         if self.0.len() == TESTS_MAX
             && is_path(&test)
-            && let Some(index) = self.0.iter().position(|existing| {
-                matches!(existing, KernelTest::Number(Quantity::Descriptor, _))
-            })
+            && let Some(index) =
+                position(Quantity::Descriptor).or_else(|| position(Quantity::Result))
         {
             self.0.remove(index);
         }

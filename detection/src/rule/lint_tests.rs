@@ -95,6 +95,11 @@ fn unfiltered_open_rule_is_reported() {
         ),
         "",
     );
+
+    // The kernel applies only four tests, and the path must be one of them.
+    let in_container = "evt.type = openat and evt.is_open_read = true and fd.typechar = f \
+        and not evt.failed = true and container.id != host and fd.name = /x";
+    check(&rule("r", in_container), "");
 }
 
 #[test]
