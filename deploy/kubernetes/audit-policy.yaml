@@ -14,6 +14,6 @@ rules:
   - level: Request
     verbs: [create, update, patch]
     resources:
-      - {group: "", resources: [configmaps]}
+      - {group: "", resources: [configmaps, serviceaccounts/token]}
       - {group: rbac.authorization.k8s.io}
   - level: Metadata

@@ -1,4 +1,4 @@
-# Rules for Kubernetes audit events: permission changes and node access. They're loaded only if `kubernetes_audit` is
+# Rules for Kubernetes audit events: permission changes, node access and stolen tokens. They're loaded only if `kubernetes_audit` is
 # configured. They need the details that deploy/kubernetes/audit-policy.yaml logs.
 
 # Each request is evaluated once, after a successful response.
@@ -62,15 +62,17 @@
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:serviceaccount:kube-system:daemon-set-controller'}
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.req.workload.privileges: [privileged], ka.user.name: 'system:node:a', 'jevt.value[/requestObject/metadata/annotations/kubernetes.io~1config.mirror]': a}
 
-- list: audit_sensitive_host_paths
+# Anything in these directories can reveal credentials or run code on the node.
+- list: audit_sensitive_host_directories
   items: [
-    /, /etc, /etc/kubernetes, /etc/kubernetes/manifests, /etc/kubernetes/pki, /proc, /root, /var, /var/lib, /var/lib/kubelet,
-    /run, /run/docker.sock, /run/containerd, /run/containerd/containerd.sock, /run/crio, /run/crio/crio.sock,
-    /var/run, /var/run/docker.sock, /var/run/containerd, /var/run/containerd/containerd.sock, /var/run/crio, /var/run/crio/crio.sock
+    /bin, /boot, /etc, /home, /lib, /lib64, /proc, /root, /run, /sbin, /sys, /usr, /var/run, /var/spool,
+    /var/lib/containerd, /var/lib/containers, /var/lib/docker, /var/lib/etcd, /var/lib/k0s, /var/lib/kubelet, /var/lib/rancher
     ]
 
 - macro: audit_has_host_access
-  condition: (ka.req.workload.privileges intersects (hostIPC, hostNetwork, hostPID) or ka.req.workload.host_paths intersects (audit_sensitive_host_paths))
+  condition: >
+    (ka.req.workload.privileges intersects (hostIPC, hostNetwork, hostPID) or ka.req.workload.host_paths intersects (/, /var, /var/lib)
+     or ka.req.workload.host_directories intersects (audit_sensitive_host_directories))
 
 - rule: Pod created with host access
   desc: >
@@ -85,7 +87,7 @@
   examples:
     fires:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.workload.privileges: [hostPID]}
-      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.workload.host_paths: [/data, /etc/kubernetes]}
+      - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: mallory, ka.req.workload.host_directories: [/data, /etc, /etc/kubernetes]}
     quiet:
       - {ka.stage: ResponseComplete, ka.response.code: 201, ka.verb: create, ka.target.resource: pods, ka.user.name: 'system:serviceaccount:kube-system:daemon-set-controller', ka.req.workload.privileges: [hostNetwork]}
 
@@ -264,3 +266,206 @@
     quiet:
       - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: update, ka.target.resource: nodes}
       - {'jevt.value[/annotations/audit.k8s.io~1truncated]': 'true', ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: update, ka.target.resource: daemonsets, 'jevt.value[/responseObject]': '{}'}
+
+# ---------------------------------------------------------------------------------------------------------------------
+# Stolen service account tokens. Controllers, CI jobs and NAT each explain a single one of these notices, so they add up.
+
+- macro: audit_service_account
+  condition: (ka.user.name startswith "system:serviceaccount:")
+
+- macro: audit_kubelet_or_control_plane
+  condition: (ka.user.name in (system:apiserver, system:kube-controller-manager) or ka.user.name startswith "system:node:")
+
+# A watch or a tunnel is reported when it starts, and not again when it ends.
+- macro: audit_allowed
+  condition: ((ka.stage = ResponseStarted and ka.response.code in (101, 200)) or (audit_succeeded and not ka.verb = watch))
+
+# The addresses from which pods reach the API server. Replace them with your pod, node and NAT addresses.
+- list: cluster_networks
+  items: [private_networks]
+
+- correlation: Pod's token used outside the cluster
+  desc: >
+    A token that was issued to a pod was used from an address that isn't in cluster_networks.
+    False positives: pods that reach a public API endpoint through NAT. Add the gateway to cluster_networks.
+    What to do: if the address isn't yours, delete the pod, which revokes its token, and find out how it was stolen.
+  within: 1h
+  by: [ka.user.pod.uid]
+  steps:
+    - {condition: ka.user.pod.uid exists and not ka.client.net in (cluster_networks) and ka.client.net exists, count: 2}
+  output: Pod's token used outside the cluster | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_lateral_movement, T1550.001]
+  examples:
+    fires:
+      - - {repeat: 2, ka.user.pod.uid: a, ka.client.net: 203.0.113.9}
+    quiet:
+      - - {repeat: 2, ka.user.pod.uid: a, ka.client.net: 10.0.0.9}
+      - - {repeat: 2, ka.user.name: kim, ka.client.net: 203.0.113.9}
+
+- correlation: Pod's token used from two addresses
+  desc: >
+    A token that was issued to one pod was used from two addresses.
+    False positives: dual-stack pods, and NAT gateways or proxies with several addresses.
+    What to do: compare the addresses with those of the pod and its node. If one is neither, delete the pod, which
+    revokes its token.
+  within: 1h
+  by: [ka.user.pod.uid]
+  steps:
+    - {condition: ka.user.pod.uid exists, count: 2, distinct: ['jevt.value[/sourceIPs]']}
+  output: Pod's token used from two addresses | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_lateral_movement, T1550.001]
+  examples:
+    fires:
+      - - {repeat: 2, ka.user.pod.uid: a, 'jevt.value[/sourceIPs]': 10.0.0.$n}
+    quiet:
+      - - {repeat: 2, ka.user.pod.uid: a, 'jevt.value[/sourceIPs]': 10.0.0.1}
+      - - {repeat: 2, ka.user.pod.uid: $n, 'jevt.value[/sourceIPs]': 10.0.0.$n}
+
+- correlation: Pod's token used by a command-line client
+  desc: >
+    A token that was issued to a pod was used with kubectl, curl or wget. Applications use a client library. This is
+    only a hint, because a client can claim any name.
+    False positives: CI jobs, hooks and startup scripts.
+    What to do: check whether the pod runs this program, and whether the address is its own.
+  within: 1h
+  by: [ka.user.pod.uid]
+  steps:
+    - {condition: ka.user.pod.uid exists and ka.useragent regex '(kubectl|curl|Wget).*', count: 2}
+  output: Pod's token used by a command-line client | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_lateral_movement, T1550.001]
+  examples:
+    fires:
+      - - {repeat: 2, ka.user.pod.uid: a, ka.useragent: kubectl/v1.34.1}
+    quiet:
+      - - {repeat: 2, ka.user.pod.uid: a, ka.useragent: coredns/v1.12.0}
+
+- correlation: Service account denied several requests
+  desc: >
+    A service account was denied three different kinds of request. Attackers try requests to learn what a stolen token
+    can do.
+    False positives: a new version of a controller whose role is out of date.
+    What to do: search the audit log for the account's requests, and check which ones were allowed.
+  within: 5m
+  by: [ka.user.name]
+  steps:
+    - {condition: audit_service_account and ka.response.code = 403, count: 3, distinct: [ka.verb, ka.target.resource]}
+  output: Service account denied several requests | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_discovery, T1613]
+  examples:
+    fires:
+      - - {repeat: 3, ka.user.name: 'system:serviceaccount:shop:web', ka.response.code: 403, ka.verb: list, ka.target.resource: kind$n}
+    quiet:
+      - - {repeat: 3, ka.user.name: 'system:serviceaccount:shop:web', ka.response.code: 403, ka.verb: list, ka.target.resource: pods}
+
+- rule: Service account listed its permissions
+  desc: >
+    A service account asked what it's allowed to do, as with kubectl auth can-i --list. An application knows its role.
+    False positives: dashboards.
+    What to do: search the audit log for the account's next requests.
+  condition: audit_succeeded and audit_service_account and ka.target.resource = selfsubjectrulesreviews
+  output: Service account listed its permissions | user=%ka.user.name as=%ka.impuser.name sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_discovery, T1069]
+  examples:
+    fires:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: 'system:serviceaccount:shop:web', ka.target.resource: selfsubjectrulesreviews}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.user.name: kim, ka.target.resource: selfsubjectrulesreviews}
+
+- rule: Secrets listed
+  desc: >
+    A user listed or watched the Secrets in a namespace or the whole cluster, which reveals their contents.
+    False positives: Helm, ingress controllers and operators.
+    What to do: if the user has no reason to, rotate those Secrets.
+  condition: >
+    audit_allowed and ka.target.resource = secrets and ka.verb in (list, watch) and not ka.target.name exists
+    and not ka.user.name in (system:apiserver, system:kube-controller-manager)
+  output: Secrets listed | user=%ka.user.name as=%ka.impuser.name verb=%ka.verb resource=%ka.target.resource namespace=%ka.target.namespace sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_credential_access, T1552.007]
+  examples:
+    fires:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: list, ka.target.resource: secrets}
+      - {ka.stage: ResponseStarted, ka.response.code: 200, ka.verb: watch, ka.target.resource: secrets}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: watch, ka.target.resource: secrets}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.verb: list, ka.target.resource: secrets, ka.target.name: tls}
+      - {ka.stage: ResponseComplete, ka.response.code: 403, ka.verb: list, ka.target.resource: secrets}
+
+- rule: Long-lived service account token requested
+  desc: >
+    A user requested a token that lasts for 100,000 seconds (about a day) or more, or the audit policy doesn't log for
+    how long. Attackers do this to keep their access after the pod that they stole a token from is gone.
+    False positives: administrators who connect an external system.
+    What to do: if the token is unexpected, delete and recreate its service account, which revokes it.
+  condition: >
+    audit_succeeded and ka.target.resource = serviceaccounts and ka.target.subresource = token and not audit_kubelet_or_control_plane
+    and not len(jevt.value[/requestObject/spec/expirationSeconds]) < 6
+  output: Long-lived service account token requested | user=%ka.user.name as=%ka.impuser.name account=%ka.target.name namespace=%ka.target.namespace seconds=%jevt.value[/requestObject/spec/expirationSeconds] sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_persistence, T1098.001]
+  examples:
+    fires:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.target.resource: serviceaccounts, ka.target.subresource: token, 'jevt.value[/requestObject/spec/expirationSeconds]': '31536000'}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.target.resource: serviceaccounts, ka.target.subresource: token}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.target.resource: serviceaccounts, ka.target.subresource: token, 'jevt.value[/requestObject/spec/expirationSeconds]': '3600'}
+      - {ka.stage: ResponseComplete, ka.response.code: 200, ka.target.resource: serviceaccounts, ka.target.subresource: token, ka.user.name: 'system:node:a'}
+
+- rule: Port forwarded to a pod
+  desc: >
+    A user opened a tunnel to a pod's port, which bypasses network policies.
+    False positives: developers and administrators.
+    What to do: confirm it with the user. If it's unexpected, assume that the pod's service was accessed.
+  condition: audit_allowed and ka.target.resource = pods and ka.target.subresource = portforward
+  output: Port forwarded to a pod | user=%ka.user.name as=%ka.impuser.name pod=%ka.target.name resource=%ka.target.resource namespace=%ka.target.namespace action=%ka.target.subresource sources=%ka.sourceips agent=%ka.useragent
+  priority: NOTICE
+  source: k8s_audit
+  tags: [k8s, mitre_lateral_movement, T1572]
+  examples:
+    fires:
+      - {ka.stage: ResponseStarted, ka.response.code: 101, ka.target.resource: pods, ka.target.subresource: portforward}
+    quiet:
+      - {ka.stage: ResponseComplete, ka.response.code: 101, ka.target.resource: pods, ka.target.subresource: portforward}
+
+# People list Secrets and forward ports every day.
+- macro: alert_suggests_stolen_token
+  condition: >
+    (audit_service_account and alert.priority = Notice
+     and alert.tags intersects (mitre_credential_access, mitre_discovery, mitre_lateral_movement, mitre_persistence))
+
+- correlation: Service account token may be stolen
+  desc: >
+    One service account raised notices from three different rules. Each is common on its own, but they rarely occur
+    together.
+    False positives: dashboards, and CI jobs that administer the cluster.
+    What to do: review the three alerts that this one names, and their source addresses. If they're unexpected, delete
+    the pod that the token was issued to, and undo the account's changes.
+  within: 1h
+  by: [ka.user.name]
+  ordered: false
+  steps:
+    - condition: alert_suggests_stolen_token
+    - condition: alert_suggests_stolen_token
+    - condition: alert_suggests_stolen_token
+  output: "Service account token may be stolen: %step1.alert.rule + %step2.alert.rule + %step3.alert.rule | user=%ka.user.name sources=%ka.sourceips"
+  priority: WARNING
+  source: k8s_audit
+  tags: [k8s, escalation]
+  examples:
+    fires:
+      - - {repeat: 3, ka.user.name: 'system:serviceaccount:shop:web', alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_discovery]}
+    quiet:
+      - - {repeat: 3, ka.user.name: 'system:serviceaccount:shop:web', alert.rule: Rule, alert.priority: Notice, alert.tags: [mitre_discovery]}
+      - - {repeat: 3, ka.user.name: kim, alert.rule: Rule $n, alert.priority: Notice, alert.tags: [mitre_discovery]}

@@ -137,6 +137,10 @@ impl FieldMap {
                 map.set(field, value)?;
             }
         }
+        // Steps that match alerts apply to no event type.
+        if map.values.keys().any(|field| field.id.describes_alert()) {
+            map.kind.take_if(|kind| *kind == EventSource::audit_kind());
+        }
 
         if let Some(name) = map.values.get(&FieldRef::parse("proc.name")?).cloned() {
             map.values

@@ -13,8 +13,8 @@ const HOUR_MS: u64 = 3_600_000;
 /// Maximum time between incidents that are linked by a login from one node to the other, as exec
 /// sessions, or by belonging to the same incident group.
 const LINK_WINDOW_MS: u64 = HOUR_MS;
-/// Maximum time between related logins from the same address. Without this limit, everything an
-/// administrator does would be related.
+/// Maximum time between related logins from the same address, or between a workload's incident and
+/// a use of its token. Without this limit, everything an administrator does would be related.
 const SAME_ADDRESS_WINDOW_MS: u64 = 24 * HOUR_MS;
 
 /// How another incident is linked to this one.
@@ -34,6 +34,8 @@ pub enum Link {
     SameAddress(IpAddr),
     SessionBySameUser,
     SessionInSamePod,
+    /// One incident's user presented a token of the other incident's workload.
+    Token(Text),
     SameIndicator(rest::Indicator),
     /// This incident matched a watch for one of the other incident's indicators.
     Watched(String),
@@ -44,11 +46,16 @@ pub enum Link {
 #[derive(Debug)]
 pub struct NodesByAddress<'a>(BTreeMap<IpAddr, BTreeSet<&'a Text>>);
 
+/// The cluster, user and workload for each service account that presented a workload's token.
+#[derive(Debug)]
+pub struct TokenUses<'a>(BTreeSet<[&'a str; 3]>);
+
 /// Returns the strongest link between two incidents, if any.
 pub fn strongest_link(
     this: &Incident,
     other: &Incident,
     nodes: &NodesByAddress<'_>,
+    tokens: &TokenUses<'_>,
 ) -> Option<Link> {
     // Incidents that overlap in time have no gap.
     let gap_ms = u64::max(
@@ -67,6 +74,9 @@ pub fn strongest_link(
         return Some(Link::LoginTarget { node, address });
     }
     if is_within_window && let Some(link) = session_link(&this.origin, &other.origin) {
+        return Some(link);
+    }
+    if let Some(link) = tokens.link(&this.origin, &other.origin) {
         return Some(link);
     }
 
@@ -145,6 +155,28 @@ impl<'a> NodesByAddress<'a> {
     }
 }
 
+impl<'a> TokenUses<'a> {
+    /// Indexes the origins of all incidents. An exec session knows only its user's name, so it
+    /// relies on the incident of its request.
+    pub fn from_origins(origins: impl Iterator<Item = &'a Origin>) -> Self {
+        let uses = origins
+            .filter(|origin| !origin.token_workload.is_empty())
+            .map(|origin| [&*origin.cluster, &origin.user, &origin.token_workload]);
+        Self(uses.collect())
+    }
+
+    fn link(&self, this: &Origin, other: &Origin) -> Option<Link> {
+        let (workload, user) = match (this.kind, other.kind) {
+            (OriginKind::Workload, _) => (this, other),
+            (_, OriginKind::Workload) => (other, this),
+            _ => return None,
+        };
+        let key = [&*workload.cluster, &user.user, &workload.name];
+        (this.cluster == other.cluster && self.0.contains(&key))
+            .then(|| Link::Token(workload.name.clone()))
+    }
+}
+
 impl Link {
     /// Returns the kind of link to `other`, and a phrase that explains it.
     pub fn describe(&self, other: &Incident) -> (rest::Relation, String) {
@@ -168,6 +200,10 @@ impl Link {
             Self::SessionInSamePod => (
                 rest::Relation::ExecSession,
                 "another session in this pod, possibly by someone else".to_owned(),
+            ),
+            Self::Token(workload) => (
+                rest::Relation::Token,
+                format!("the service account token of {workload} was used"),
             ),
             Self::SameIndicator(indicator) => (
                 rest::Relation::SameIndicator,
@@ -212,6 +248,34 @@ mod tests {
         ] {
             let link = session_link(&session(["prod", "a", "kim"]), &session(other));
             assert_eq!(link, expected, "{other:?}");
+        }
+    }
+
+    #[test]
+    fn workload_is_linked_to_the_uses_of_its_token() {
+        let origin = |kind, [cluster, name, user]: [&str; 3]| Origin {
+            kind,
+            cluster: cluster.into(),
+            name: name.into(),
+            user: user.into(),
+            ..Origin::overflow("agent", "node-1")
+        };
+        let request = Origin {
+            token_workload: "shop/web".into(),
+            ..origin(OriginKind::KubernetesUser, ["prod", "", "app"])
+        };
+        let session = origin(OriginKind::ExecSession, ["prod", "shop/cache-1", "app"]);
+        let tokens = TokenUses::from_origins([&request, &session].into_iter());
+
+        for (cluster, name, is_linked) in [
+            ("prod", "shop/web", true),
+            ("prod", "shop/cache", false),
+            ("test", "shop/web", false),
+        ] {
+            let workload = origin(OriginKind::Workload, [cluster, name, ""]);
+            let expected = is_linked.then(|| Link::Token(name.into()));
+            assert_eq!(tokens.link(&workload, &request), expected);
+            assert_eq!(tokens.link(&session, &workload), expected);
         }
     }
 }

@@ -166,6 +166,7 @@ pub(super) fn into_reply(
         address: address.into(),
         name: "".into(),
         users: [].into(),
+        token_workload: "".into(),
     };
     let locations = Vec::from_iter((0..pods).map(|pod| tiercel_state::IncidentLocation {
         hostname: "node-3".into(),

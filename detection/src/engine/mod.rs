@@ -16,7 +16,7 @@ use crate::condition::{Memo, Program, with_deep_stack};
 use crate::correlation::{CorrelationCounters, Correlator, Hit};
 use crate::event::{AuditEvent, Event, EventSource};
 use crate::example::{Example, FieldMap};
-use crate::field::{AuditEventView, EventView, Fields, incomplete_field};
+use crate::field::{AuditEventView, EventView, FieldId, FieldRef, Fields, incomplete_field};
 use crate::output_context::OutputContext;
 use crate::rule::index::Slot;
 use crate::rule::rules_by_event::{Group, GroupedRule, RulesByEvent};
@@ -205,11 +205,15 @@ impl Engine {
             .advance(EventSource::KubernetesAudit, event.time.0.min(now.0));
         let context = Arc::clone(&self.context);
         let first_new = alerts.len();
-        self.evaluate_and_correlate(&AuditEventView::new(event, &context), alerts);
+        let view = AuditEventView::new(event, &context);
+        self.evaluate_and_correlate(&view, alerts);
 
-        if event.is_truncated() {
-            for alert in &mut alerts[first_new..] {
+        for alert in &mut alerts[first_new..] {
+            if event.is_truncated() {
                 alert.add_field("ka.truncated", FieldValue::Bool(true));
+            }
+            if let Some(pod) = view.value(&FieldRef::plain(FieldId::KaUserPodName)) {
+                alert.add_field("ka.user.pod.name", pod.to_field_value());
             }
         }
     }

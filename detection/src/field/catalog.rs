@@ -435,6 +435,7 @@ fields! {
     KaAuthOpenshiftDecision "ka.auth.openshift.decision": KubernetesAudit Text "CHARBUF" None [] "OpenShift authentication decision";
     KaAuthOpenshiftUsername "ka.auth.openshift.username": KubernetesAudit Text "CHARBUF" None [] "username in the OpenShift authentication decision";
     KaAuthReason "ka.auth.reason": KubernetesAudit Text "CHARBUF" None [] "reason for ka.auth.decision";
+    KaClientNet "ka.client.net": KubernetesAudit Network "IPNET" None [NO_FIELD_COMPARISON NO_TRANSFORM] "whether the address that connected to the API server is in the given network";
     KaClusterName "ka.cluster.name": KubernetesAudit Text "CHARBUF" None [] "same as k8s.cluster.name";
     KaImpuserName "ka.impuser.name": KubernetesAudit Text "CHARBUF" None [] "impersonated user";
     KaReqBindingRole "ka.req.binding.role": KubernetesAudit Text "CHARBUF" None [] "role that the binding grants";
@@ -516,6 +517,7 @@ fields! {
     KaReqServicePorts "ka.req.service.ports": KubernetesAudit Text "CHARBUF" Optional [LIST] "service ports as JSON objects; an index selects one port";
     KaReqServiceType "ka.req.service.type": KubernetesAudit Text "CHARBUF" None [] "service type";
     KaReqVolumeHostpath "ka.req.volume.hostpath": KubernetesAudit Text "CHARBUF" Required [] "whether a volume mounts the given host path; a trailing * matches by prefix";
+    KaReqWorkloadHostDirectories "ka.req.workload.host_directories": KubernetesAudit Text "CHARBUF" None [LIST] "ka.req.workload.host_paths and their parent directories up to depth 4, ignoring time zones, CA certificates and the host's identity";
     KaReqWorkloadHostPaths "ka.req.workload.host_paths": KubernetesAudit Text "CHARBUF" None [LIST] "normalized host paths in the pod spec or template that the request creates or changes";
     KaReqWorkloadImages "ka.req.workload.images": KubernetesAudit Text "CHARBUF" None [] "images in the pod spec or template, without tags or digests, sorted and separated by commas";
     KaReqWorkloadPrivileges "ka.req.workload.privileges": KubernetesAudit Text "CHARBUF" None [LIST] "which of hostIPC, hostNetwork, hostPID and privileged the pod spec or template enables";
@@ -534,6 +536,8 @@ fields! {
     KaUriParam "ka.uri.param": KubernetesAudit Text "CHARBUF" Required [] "query parameter with the given name";
     KaUserGroups "ka.user.groups": KubernetesAudit Text "CHARBUF" None [LIST] "groups that the user belongs to";
     KaUserName "ka.user.name": KubernetesAudit Text "CHARBUF" None [] "user who made the request";
+    KaUserPodName "ka.user.pod.name": KubernetesAudit Text "CHARBUF" None [] "name of the pod that the user's service account token was issued to; added to every alert";
+    KaUserPodUid "ka.user.pod.uid": KubernetesAudit Text "CHARBUF" None [] "UID of the pod that the user's service account token was issued to";
     KaUseragent "ka.useragent": KubernetesAudit Text "CHARBUF" None [] "client's user agent";
     KaValidationsAdmissionPolicyFailure "ka.validations.admission.policy.failure": KubernetesAudit Text "CHARBUF" None [] "failed validating admission policies";
     KaVerb "ka.verb": KubernetesAudit Text "CHARBUF" None [] "request verb: get, list, watch, create, update, patch, delete, ...";

@@ -11,7 +11,9 @@ impl FieldId {
             (Class::Internal, _) if self != Self::UtilCnt => false,
             (Class::KubernetesAudit | Class::Json, EventSource::KubernetesAudit) => true,
             (Class::KubernetesAudit | Class::Json, EventSource::Syscall) => false,
-            (Class::Event, EventSource::KubernetesAudit) => is_common_to_all_sources(self),
+            (Class::Event, EventSource::KubernetesAudit) => {
+                self.describes_alert() || is_common_to_all_sources(self)
+            }
             (
                 Class::Event
                 | Class::Process

@@ -109,6 +109,9 @@ impl Alert {
         if is_exec_session && let Some((namespace, pod)) = self.pod() {
             origin.name = truncate(&format!("{namespace}/{pod}"));
         }
+        if origin.kind == OriginKind::KubernetesUser {
+            origin.token_workload = truncate(&self.token_workload().unwrap_or_default());
+        }
 
         let mut builder = FingerprintBuilder {
             alert: self,

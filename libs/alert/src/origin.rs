@@ -59,6 +59,10 @@ pub struct Origin {
     /// user followed by the user that it impersonated.
     #[serde(rename = "8", default, skip_serializing_if = "<[Text]>::is_empty")]
     pub users: Box<[Text]>,
+    /// If a Kubernetes user is a service account, the `NAMESPACE/WORKLOAD` whose token it presented.
+    /// This doesn't affect the key.
+    #[serde(rename = "9", default, skip_serializing_if = "str::is_empty")]
+    pub token_workload: Text,
 }
 
 /// A hash of an [`Origin`]'s fields and the kind of sender that delivered the alert, such as
@@ -221,6 +225,7 @@ impl<'a> OriginParts<'a> {
             address: truncate(self.address),
             name: truncate(self.name),
             users,
+            token_workload: Text::default(),
         }
     }
 }
@@ -477,6 +482,16 @@ impl Alert {
         let user = self.text("ka.user.name")?;
         let impersonated = self.text("ka.impuser.name").unwrap_or_default();
         Some(describe_kubernetes_user(user, impersonated))
+    }
+
+    /// Returns `NAMESPACE/WORKLOAD` for the pod whose token was used for an audited request.
+    pub(super) fn token_workload(&self) -> Option<String> {
+        let user = self.text("ka.user.name")?;
+        let (namespace, _) = user
+            .strip_prefix("system:serviceaccount:")?
+            .split_once(':')?;
+        let workload = infer_workload(self.text("ka.user.pod.name")?);
+        Some(format!("{namespace}/{workload}"))
     }
 
     fn is_exec_request(&self) -> bool {

@@ -177,6 +177,7 @@ mod tests {
             let mut stored = StoredAlert::new(&alert, Sender::cluster(), vec![7; 400].into());
             // An empty list would be omitted, and postcard can't decode without it.
             stored.origin.users = ["ann".into()].into();
+            stored.origin.token_workload = "shop/web".into();
             Item::Alert(StoredAlert {
                 fingerprint: tiercel_state::Fingerprint(fingerprint),
                 spread_key: tiercel_state::SpreadKey(fingerprint),

@@ -525,6 +525,7 @@ fn alert(notation: &str, receivers: &str) -> StoredAlert {
             address: "".into(),
             name: origin_name.as_str().into(),
             users: [].into(),
+            token_workload: "".into(),
         },
         incident_group: IncidentGroupKey(hash(&format!("{origin}/{name}"))),
         tactics: Tactics::default(),

@@ -1,6 +1,7 @@
 //! The `ka.*` fields, which describe the request in a Kubernetes audit event (`audit.k8s.io/v1`).
 
 use std::borrow::Cow;
+use std::net::IpAddr;
 
 use serde_json::Value as Json;
 
@@ -153,6 +154,9 @@ fn field_source(id: FieldId) -> FieldSource {
         FieldId::KaResponseCode => One(&["responseStatus", "code"]),
         FieldId::KaResponseReason => One(&["responseStatus", "reason"]),
         FieldId::KaUriParam
+        | FieldId::KaClientNet
+        | FieldId::KaUserPodName
+        | FieldId::KaUserPodUid
         | FieldId::KaReqExecCommand
         | FieldId::KaTargetPodName
         | FieldId::KaReqBindingSubjectHasName
@@ -165,6 +169,7 @@ fn field_source(id: FieldId) -> FieldSource {
         | FieldId::KaReqContainerPrivileged
         | FieldId::KaReqPodVolumesVolumeType
         | FieldId::KaReqVolumeHostpath
+        | FieldId::KaReqWorkloadHostDirectories
         | FieldId::KaReqWorkloadHostPaths
         | FieldId::KaReqWorkloadImages
         | FieldId::KaReqWorkloadPrivileges => Computed,
@@ -185,6 +190,9 @@ fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             .into_iter()
             .next()
             .map(Value::owned),
+        FieldId::KaClientNet => client_address(event).map(Value::Address),
+        FieldId::KaUserPodName => user_extra(event, "authentication.kubernetes.io/pod-name"),
+        FieldId::KaUserPodUid => user_extra(event, "authentication.kubernetes.io/pod-uid"),
         FieldId::KaReqExecCommand => Some(Value::owned(query_values(event, "command")?.join(" "))),
         FieldId::KaTargetPodName => pod_name(event).map(|name| Value::Text(text(name))),
         // Always true. Kept for compatibility with legacy rules.
@@ -213,6 +221,10 @@ fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
             )
         }
         FieldId::KaReqVolumeHostpath => has_host_path(event, key(argument)?).map(bool_text),
+        FieldId::KaReqWorkloadHostDirectories => {
+            let directories = Workload::from_event(event)?.host_directories();
+            list(directories.into_iter().map(Cow::Owned))
+        }
         FieldId::KaReqWorkloadHostPaths => {
             list(Workload::from_event(event)?.host_paths().map(Cow::Owned))
         }
@@ -224,6 +236,17 @@ fn computed_value<'a>(event: &'a Json, field: &FieldRef) -> Option<Value<'a>> {
         ),
         _ => None,
     }
+}
+
+/// Returns the last source address. The others come from headers, which a client can set.
+fn client_address(event: &Json) -> Option<IpAddr> {
+    let address = event.get("sourceIPs")?.as_array()?.last()?.as_str()?;
+    address.parse().ok()
+}
+
+fn user_extra<'a>(event: &'a Json, key: &str) -> Option<Value<'a>> {
+    let values = get_path(event, &["user", "extra", key])?;
+    values.get(0)?.as_str().map(Value::text)
 }
 
 fn get_path<'a>(value: &'a Json, path: &[&str]) -> Option<&'a Json> {

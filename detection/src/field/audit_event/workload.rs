@@ -3,6 +3,7 @@
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::path::Path;
 
 use serde_json::{Value as Json, json};
 use tiercel_alert::truncate;
@@ -12,6 +13,22 @@ const HOST_NAMESPACES: [&str; 3] = ["hostIPC", "hostNetwork", "hostPID"];
 /// Bounds the nesting that a JSON Patch path can create. The deepest setting that matters, a
 /// CronJob container's `privileged`, is at depth 9.
 const PATCH_DEPTH_MAX: usize = 16;
+
+/// Public files that ordinary pods share with their node.
+const PUBLIC_HOST_PATHS: [&str; 9] = [
+    "/etc/hostname",
+    "/etc/localtime",
+    "/etc/machine-id",
+    "/etc/os-release",
+    "/etc/pki/tls/certs",
+    "/etc/ssl/certs",
+    "/etc/timezone",
+    "/usr/share/ca-certificates",
+    "/usr/share/zoneinfo",
+];
+
+/// Bounds the number of directories that one long path yields.
+const DIRECTORY_DEPTH_MAX: usize = 4;
 
 /// The pod spec that a request creates or changes.
 pub(super) struct Workload {
@@ -74,6 +91,20 @@ impl Workload {
             let names = Vec::from_iter(names.filter(|name| !matches!(*name, "" | ".")));
             Some(format!("/{}", names.join("/")))
         })
+    }
+
+    /// Returns the directories that contain a host path or are one, other than `/`.
+    pub(super) fn host_directories(&self) -> BTreeSet<String> {
+        let is_public = |path: &Path| PUBLIC_HOST_PATHS.iter().any(|root| path.starts_with(root));
+        let mut directories = BTreeSet::new();
+        for path in self.host_paths().filter(|path| !is_public(path.as_ref())) {
+            let mut directory = String::new();
+            for name in path.split_terminator('/').skip(1).take(DIRECTORY_DEPTH_MAX) {
+                directory = format!("{directory}/{name}");
+                directories.insert(directory.clone());
+            }
+        }
+        directories
     }
 
     /// Returns one string, so that a silence can require exactly this set of images.

@@ -267,6 +267,7 @@ string_enum! {
     /// incident's node. `same_address`: both are logins from the same address. `same_indicator`:
     /// both involve the same executed file, URL or outside address, and few other incidents do.
     /// `exec_session`: both are exec sessions by one user or, if a user is unknown, in one pod.
+    /// `token`: one is a workload, and the other's user presented its service account token.
     /// `same_group`: both are the same activity in different locations.
     pub enum Relation {
         LoginSource = "login_source",
@@ -274,6 +275,7 @@ string_enum! {
         SameAddress = "same_address",
         SameIndicator = "same_indicator",
         ExecSession = "exec_session",
+        Token = "token",
         SameGroup = "same_group",
     }
 }

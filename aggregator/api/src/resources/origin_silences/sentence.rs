@@ -118,6 +118,7 @@ impl RemainingMatchers<'_> {
             address: take("origin.address")?,
             name: take("origin.name")?,
             users: [].into(),
+            token_workload: "".into(),
         };
 
         remaining.0.retain(|matcher| !is_kind(matcher, kind));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_history::{Backend, HistoryError, Query};
-use tiercel_investigation::links::{Link, NodesByAddress, strongest_link};
+use tiercel_investigation::links::{Link, NodesByAddress, TokenUses, strongest_link};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::Incident;
@@ -46,9 +46,10 @@ pub(super) async fn find(
     let mut candidates = Vec::new();
     api.view.read(&mut |state| {
         let nodes = NodesByAddress::from_state(state);
+        let tokens = TokenUses::from_origins(state.incidents().map(|incident| &incident.origin));
         for other in state.incidents().filter(|other| other.id != incident.id) {
             // Any other link takes precedence over a shared group.
-            let link = strongest_link(incident, other, &nodes);
+            let link = strongest_link(incident, other, &nodes, &tokens);
             let strong = link.clone().filter(|link| *link != Link::SameGroup);
             let same_indicator = shared.remove(&other.id).map(Link::SameIndicator);
             let watch = watched.remove(&other.id).map(Link::Watched);
