@@ -127,7 +127,9 @@ need_packages() {
     need iptables iptables
     need busybox busybox-static
     need nginx nginx-light
+    need prometheus-node-exporter prometheus-node-exporter
     need redis-server redis-server
+    need rsyslogd rsyslog
     need docker-registry docker-registry
     need_chromium chromium
     need openssl openssl

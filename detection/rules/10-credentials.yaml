@@ -13,7 +13,7 @@
 - macro: is_service_loading_its_key
   condition: >
     (fd.name pmatch (key_directories) and proc.is_installed = true
-     and ((origin.kind = service and not in_container) or (in_container and (proc.vpid = 1 or is_entrypoint)))
+     and ((origin.kind = service and not in_container) or (in_container and (proc.is_container_init = true or is_entrypoint)))
      and (not proc.server.role exists or proc.program pmatch (library_directories))
      and not proc.real_name in (file_readers, file_tree_tools, file_transfer_tools, shells, interpreters))
 
@@ -31,7 +31,7 @@
 - macro: file_named_by_container_command
   condition: >
     (in_container and proc.args contains val(fd.filename) and not is_entrypoint
-     and not fd.name pmatch (/etc/kubernetes/pki) and not (fd.name pmatch (key_directories) and (proc.server.role = server or proc.vpid = 1)))
+     and not fd.name pmatch (/etc/kubernetes/pki) and not (fd.name pmatch (key_directories) and (proc.server.role = server or proc.is_container_init = true)))
 
 - rule: Sensitive file read by unexpected program
   desc: >

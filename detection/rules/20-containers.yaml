@@ -1,5 +1,77 @@
 # Suspicious activity in containers, and container escapes.
 
+- rule: Container escaped to its node
+  desc: >
+    A process in a container joined the node's mount namespace, or changed its root directory to the node's. It now has
+    the node's files and programs.
+    False positives: network, storage and reboot agents missing from infrastructure_images, and administrators who use
+    kubectl debug node.
+    What to do: find out who created the container or ran the command. If it's unexpected, treat the node and the
+    secrets of all its pods as compromised.
+  condition: evt.type in (setns, chroot) and succeeded and proc.has_entered_node = true and not is_infrastructure
+  output: Container escaped to its node | syscall=%evt.type entered=%proc.has_entered_node user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: CRITICAL
+  tags: [container, process, mitre_privilege_escalation, T1611]
+  examples:
+    fires:
+      - {evt.type: setns, proc.has_entered_node: true, container.id: 0123456789ab}
+      - {evt.type: chroot, proc.has_entered_node: true, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0, origin.kind: exec}
+    quiet:
+      - {evt.type: chroot, proc.has_entered_node: false, container.id: 0123456789ab}
+      - {evt.type: setns, proc.has_entered_node: true, container.id: 0123456789ab, k8s.ns.name: kube-system, container.image.repository: registry.k8s.io/kube-proxy, proc.tty: 0}
+
+- list: node_persistence_paths
+  items: [
+    account_files, cron_paths, global_shell_startup_files, unit_directories,
+    /etc/kubernetes/manifests, /etc/ld.so.preload, /etc/pam.d, /etc/ssh, /etc/sudoers.d
+    ]
+
+- rule: Node persistence changed from a container
+  desc: >
+    A container changed one of the node's scheduled jobs, services, static pods, accounts or SSH keys. The change runs
+    outside the container, and outlives it.
+    False positives: node configuration agents missing from infrastructure_images.
+    What to do: undo the change on the node, since deleting the container doesn't. Treat the node as compromised.
+  condition: >
+    file_written_or_replaced and in_container
+    and (fs.node_path pmatch (node_persistence_paths) or fs.node_path contains /.ssh/authorized_keys)
+    and not is_infrastructure
+  output: Node persistence changed from a container | node_path=%fs.node_path file=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: CRITICAL
+  tags: [container, filesystem, mitre_persistence, mitre_privilege_escalation, T1611]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /data/job, fs.node_path: /etc/cron.d/job, container.id: 0123456789ab}
+      - {evt.type: rename, fs.path.written: /data/authorized_keys, fs.node_path: /root/.ssh/authorized_keys, container.id: 0123456789ab}
+    quiet:
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/job, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/job, fs.node_path: /srv/jobs/job, container.id: 0123456789ab}
+
+# The kernel filters opens by fd.name, which must therefore be tested too. The kubelet keeps a volume's Secrets in a
+# directory named after the time, such as ..2026_03_01.
+- macro: node_credentials_opened
+  condition: >
+    (fd.name contains anyof (/..20, kubelet, kubeconfig, admin.conf)
+     and (fs.node_path glob '*/volumes/kubernetes.io~secret/*' or fs.node_path glob '*/volumes/kubernetes.io~projected/*'
+          or fs.node_path regex '/(etc/kubernetes|var/lib)/(.*/)?(kubelet[^/]*[.](conf|key|pem)|kubeconfig|(super-)?admin[.]conf)'))
+
+- rule: Node credentials read from a container
+  desc: >
+    A container read the kubelet's credentials, or the tokens and Secrets of other pods on its node.
+    False positives: backup and storage agents missing from infrastructure_images.
+    What to do: rotate what was read, and search the Kubernetes audit log for its use.
+  condition: file_opened_for_reading and in_container and node_credentials_opened and not is_container_runtime and not is_infrastructure
+  output: Node credentials read from a container | node_path=%fs.node_path file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
+  priority: WARNING
+  tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]
+  examples:
+    fires:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /data/kubelet.conf, fs.node_path: /etc/kubernetes/kubelet.conf, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /data/..2026_03_01/token, fs.node_path: /var/lib/kubelet/pods/a/volumes/kubernetes.io~projected/b/..2026_03_01/token, container.id: 0123456789ab}
+    quiet:
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /host/var/lib/kubelet/pki/kubelet.crt, fs.node_path: /var/lib/kubelet/pki/kubelet.crt, container.id: 0123456789ab}
+      - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /etc/tls/..2026_03_01/tls.key, container.id: 0123456789ab}
+
 - rule: Interactive shell in a pod
   desc: >
     Someone opened a shell with a terminal in a Kubernetes pod, for example with kubectl exec, debug or run.
@@ -43,7 +115,7 @@
 
 # An entrypoint often execs another program. Match only the first one.
 - macro: container_entrypoint_started
-  condition: (program_started and in_container and proc.vpid = 1 and not proc.exec_count > 1)
+  condition: (program_started and in_container and proc.is_container_init = true and not proc.exec_count > 1)
 
 # Either reported by the runtime or inferred from the first process having capabilities that only privileged containers
 # get.
@@ -66,12 +138,12 @@
   overlaps: [Launch Privileged Container, Launch Excessively Capable Container]
   examples:
     fires:
-      - {evt.type: execve, proc.vpid: 1, proc.name: sleep, container.id: 0123456789ab, container.privileged: true}
-      - {evt.type: execve, proc.vpid: 1, proc.name: sh, container.id: 0123456789ab, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: sleep, container.id: 0123456789ab, container.privileged: true}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: sh, container.id: 0123456789ab, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
     quiet:
-      - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab, container.privileged: false, thread.cap_effective: CAP_CHOWN CAP_KILL}
-      - {evt.type: execve, proc.vpid: 7, proc.name: sh, container.id: 0123456789ab, container.privileged: true}
-      - {evt.type: execve, proc.vpid: 1, proc.name: systemd, container.id: host, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: nginx, container.id: 0123456789ab, container.privileged: false, thread.cap_effective: CAP_CHOWN CAP_KILL}
+      - {evt.type: execve, proc.is_container_init: false, proc.name: sh, container.id: 0123456789ab, container.privileged: true}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: systemd, container.id: host, thread.cap_effective: CAP_CHOWN CAP_SYS_MODULE CAP_SYS_RAWIO CAP_SYS_ADMIN}
 
 - list: runtime_sockets
   items: [docker.sock, containerd.sock, crio.sock, podman.sock]
@@ -92,12 +164,12 @@
   overlaps: [Launch Sensitive Mount Container]
   examples:
     fires:
-      - {evt.type: execve, proc.vpid: 1, proc.name: sh, container.id: 0123456789ab, container.mounts: '/srv:/srv::true:rprivate,/:/host::true:rslave'}
-      - {evt.type: execve, proc.vpid: 1, proc.name: agent, container.id: 0123456789ab, container.mounts: '/var/run/docker.sock:/var/run/docker.sock::true:rprivate'}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: sh, container.id: 0123456789ab, container.mounts: '/srv:/srv::true:rprivate,/:/host::true:rslave'}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: agent, container.id: 0123456789ab, container.mounts: '/var/run/docker.sock:/var/run/docker.sock::true:rprivate'}
     quiet:
-      - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab, container.mounts: '/srv/www:/usr/share/nginx/html:ro:false:rprivate'}
-      - {evt.type: execve, proc.vpid: 1, proc.name: nginx, container.id: 0123456789ab}
-      - {evt.type: execve, proc.vpid: 1, proc.exec_count: 2, container.id: 0123456789ab, container.mounts: '/:/host::true:rslave'}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: nginx, container.id: 0123456789ab, container.mounts: '/srv/www:/usr/share/nginx/html:ro:false:rprivate'}
+      - {evt.type: execve, proc.is_container_init: true, proc.name: nginx, container.id: 0123456789ab}
+      - {evt.type: execve, proc.is_container_init: true, proc.exec_count: 2, container.id: 0123456789ab, container.mounts: '/:/host::true:rslave'}
 
 - rule: File system mounted in a container
   desc: >

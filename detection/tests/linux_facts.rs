@@ -196,7 +196,8 @@ fn every_file_that_a_persistence_rule_reports_is_persistence() {
             .unwrap_or(example);
         let is_write = text(event, "evt.is_open_write") == Some("true");
         let opened = text(event, "fd.name").filter(|_| is_write);
-        paths.extend(text(event, "fs.path.written").or(opened));
+        let written = text(event, "fs.node_path").or(text(event, "fs.path.written"));
+        paths.extend(written.or(opened));
     }
     assert!(paths.len() > 30, "found only {paths:?}");
 

@@ -10,6 +10,7 @@ readonly checkout_image=localhost/checkout:1.4 checkout_probe='cat /www/index.ht
 # and utilities, because the BusyBox shell runs many commands without an exec.
 build_checkout_image() {
   local applet node
+  rm -rf image
   copy_programs image chmod echo id ls setsid
   ln -s usr/bin image/bin
   mkdir -p image/www/cgi-bin

@@ -6,11 +6,12 @@ build_quiet_images() {
   cp --parents --recursive --dereference /usr/lib/*/xtables /lib/*/libm.so.6 proxy
   import_image proxy registry.k8s.io/kube-proxy:quiet
 
-  copy_programs tools busybox curl mount umount /usr/lib/cni/loopback
+  copy_programs tools busybox curl mount nsenter umount /usr/lib/cni/loopback
   ln -s busybox tools/usr/bin/httpd
   import_image tools localhost/tools:quiet
 
-  copy_programs servers coredns curl etcd nginx prometheus redis-cli redis-server traefik
+  copy_programs servers coredns curl etcd nginx prometheus{,-node-exporter} redis-{cli,server} rsyslogd traefik
+  cp --parents /usr/lib/*/rsyslog/{imfile,lmnet}.so servers
   import_image servers localhost/servers:quiet
 }
 
@@ -41,7 +42,7 @@ wait_for_rollouts() {
 }
 
 run_ordinary_round() { # run_ordinary_round NUMBER
-  namespace=kube-system replace_pods --selector 'app in (kube-proxy, coredns)'
+  namespace=kube-system replace_pods --selector 'app in (kube-proxy, coredns, node-monitor)'
   kubectl -n kube-system rollout restart daemonset/node-driver
   kubectl -n quiet set env deployments,statefulsets --all "ROUND=$1"
   kubectl -n quiet scale deployment/web --replicas $((2 + $1 % 2))
@@ -85,7 +86,7 @@ END
 test_quiet() {
   local namespace=tiercel-quiet round=0 deadline expected
 
-  step 'report only the installation of the two privileged DaemonSets'
+  step 'report only the installation of the three privileged DaemonSets'
   build_quiet_images
   run_docs automation infrastructure_images 's,registry.example.org/storage/driver,localhost/tools,'
   install_with_audit --values infrastructure.yaml
@@ -95,7 +96,7 @@ test_quiet() {
   kubectl --kubeconfig deployer.conf create -f "$root/dev/kubernetes/quiet.yaml"
   run_static_pod $round
   wait_for_rollouts
-  expected=("Privileged workload deployed: deployer kube-system"{,})
+  expected=("Privileged workload deployed: deployer kube-system"{,,})
   expect warnings_are "${expected[@]}"
 
   deadline=$((SECONDS + ${MINUTES:-30} * 60))

@@ -42,6 +42,7 @@ spec:
     metadata: {labels: {app: node-driver}}
     spec:
       hostNetwork: true
+      hostPID: true
       terminationGracePeriodSeconds: 1
       volumes: [{name: plugins, hostPath: {path: /var/lib/quiet-cni, type: DirectoryOrCreate}}]
       initContainers:
@@ -57,12 +58,42 @@ spec:
           args:
             - |
               mkdir -p /staged /published /etc/cni/net.d
+              nsenter --target 1 --mount -- test -d /var/lib/kubelet
               while sleep 5; do
                 mount --bind /staged /published
                 umount /published
                 cat /var/run/secrets/kubernetes.io/serviceaccount/token >/etc/cni/net.d/token
               done
           readinessProbe: {exec: {command: [test, -e, /etc/cni/net.d/token]}, timeoutSeconds: 10}
+---
+# Reading the node's files through a mount needs no declaration.
+apiVersion: apps/v1
+kind: DaemonSet
+metadata: {name: node-monitor, namespace: kube-system}
+spec:
+  selector: {matchLabels: {app: node-monitor}}
+  template:
+    metadata: {labels: {app: node-monitor}}
+    spec:
+      hostPID: true
+      terminationGracePeriodSeconds: 1
+      volumes: [{name: root, hostPath: {path: /}}, {name: logs, hostPath: {path: /var/log}}]
+      containers:
+        - name: metrics
+          image: localhost/servers:quiet
+          command: [prometheus-node-exporter, --path.rootfs=/host, --path.procfs=/host/proc, --path.sysfs=/host/sys]
+          volumeMounts: [{name: root, mountPath: /host, readOnly: true}]
+          readinessProbe: {httpGet: {path: /metrics, port: 9100}, timeoutSeconds: 10}
+        - name: logs
+          image: localhost/servers:quiet
+          command: [sh, -ec]
+          args:
+            - |
+              echo 'module(load="imfile") input(type="imfile" file="/var/log/pods/*/*/*.log" tag="pod")' >/etc/rsyslog.conf
+              echo 'if $inputname == "imfile" then /tmp/shipped' >>/etc/rsyslog.conf
+              exec rsyslogd -n
+          volumeMounts: [{name: logs, mountPath: /var/log, readOnly: true}]
+          readinessProbe: {exec: {command: [test, -s, /tmp/shipped]}, timeoutSeconds: 10}
 ---
 apiVersion: apps/v1
 kind: Deployment

@@ -7,8 +7,8 @@
 # also runs the tests that need node access and the suites sourced below.
 #
 # For the local cluster, TESTS selects any of `tutorial chart coverage gitops identity members
-# response incidents falco`, or `release` to test the output of `make release`. IPV6=1 makes the
-# cluster IPv6-only, which the `incidents` and `falco` suites don't support.
+# response incidents escapes falco`, or `release` to test the output of `make release`. IPV6=1 makes
+# the cluster IPv6-only, which the `incidents`, `escapes` and `falco` suites don't support.
 #
 # TESTS=quiet runs ordinary workloads for MINUTES (30 by default) and fails on any warning.
 # TESTS=saturation overloads the CPUs for MINUTES (20 by default) and fails on any unhealthy component.
@@ -17,6 +17,7 @@ root=$(realpath "$(dirname "$0")/../..")
 source "$root/dev/shell.sh"
 PATH=$PATH:$root/.tools/kubernetes/bin
 source "$root/dev/kubernetes/coverage.sh"
+source "$root/dev/kubernetes/escapes.sh"
 source "$root/dev/kubernetes/falco.sh"
 source "$root/dev/kubernetes/gitops.sh"
 source "$root/dev/kubernetes/identity.sh"
@@ -473,7 +474,7 @@ in_new_cluster() {
     ctr() { on_node "$node" ctr "$@"; }
     cd "$root/target/packages" && run_docs air-gapped
   ); done
-  for test in ${TESTS:-tutorial chart coverage gitops identity members response incidents falco}; do "test_$test"; done
+  for test in ${TESTS:-tutorial chart coverage gitops identity members response incidents escapes falco}; do "test_$test"; done
 }
 
 test_chart() {

@@ -298,7 +298,7 @@ structures! {
     }
 
     /// A syscall in the `open` family.
-    OpenRecord = "open_record", 144 bytes {
+    OpenRecord = "open_record", 152 bytes {
         header: RecordHeader,
         path: UserPath,
         /// The `O_*` flags.
@@ -319,6 +319,10 @@ structures! {
         generation: u32,
         /// 1 if the file is empty, and only user memory says whether `O_TRUNC` emptied it.
         truncation_unknown: u32,
+        /// Inode number of the namespace that the file's mount belongs to. 0 if there is
+        /// none, or if the process is in the host's namespaces.
+        mount_namespace: u32,
+        padding: u32,
     }
 
     /// A socket call.

@@ -118,7 +118,7 @@ impl Container {
 
 impl JournalEntry {
     /// Returns the fields that a journal search matches against.
-    pub fn searchable_fields(&self) -> [&str; 8] {
+    pub fn searchable_fields(&self) -> [&str; 9] {
         [
             &self.command_line,
             &self.exe_path,
@@ -126,6 +126,7 @@ impl JournalEntry {
             &self.script,
             &self.script_sha256,
             &self.server_client,
+            &self.node_path,
             &self.target,
             &self.resolution,
         ]
@@ -142,6 +143,7 @@ impl JournalEntry {
             &mut self.script,
             &mut self.script_sha256,
             &mut self.server_client,
+            &mut self.node_path,
             &mut self.target,
             &mut self.resolution,
         ] {

@@ -91,11 +91,18 @@ pub(crate) fn find(
             Relation::SessionStartup | Relation::Runtime
         ) && entry.time_unix_micros >= suspect_since;
 
+        let (path, container) = match &*entry.node_path {
+            "" => (&*entry.target, entry.container.as_ref()),
+            node_path => (node_path, None),
+        };
         let kind = match entry.kind() {
-            Kind::Write if entry.is_involved() => written_kind(&entry.target)
+            Kind::Write if entry.is_involved() => written_kind(path)
+                .or(programs
+                    .contains(&*entry.target)
+                    .then_some(CleanupKind::Program))
                 .or(is_copying.then_some(CleanupKind::Copy))
                 .or(Some(CleanupKind::Other)),
-            Kind::Write if is_suspect => written_kind(&entry.target),
+            Kind::Write if is_suspect => written_kind(path),
             Kind::ReadSecret if entry.is_involved() && !is_authenticator => {
                 Some(CleanupKind::Secret)
             }
@@ -113,9 +120,9 @@ pub(crate) fn find(
         };
         files.extend(kind.map(|kind| rest::CleanupItem {
             kind,
-            path: entry.target.clone(),
+            path: path.to_owned(),
             hostname: hostname.to_string(),
-            container: entry.container.as_ref().map(describe_container),
+            container: container.map(describe_container),
             command: entry.command_line.clone(),
         }));
     }
@@ -132,10 +139,11 @@ pub(crate) fn find(
             "fd.name",
         ]);
 
+        let node_path = alert.text("fs.node_path");
         let (kind, path) = if let Some(path) = changed_path.filter(|_| is_setuid) {
             (Some(CleanupKind::Program), path)
         } else if let Some(path) = alert.text("fs.path.written") {
-            (written_kind(path), path)
+            (written_kind(node_path.unwrap_or(path)), path)
         } else if let Some(path) = alert.text("fd.name").filter(|path| is_secret_file(path)) {
             (Some(CleanupKind::Secret), path)
         } else {
@@ -143,9 +151,9 @@ pub(crate) fn find(
         };
         files.extend(kind.map(|kind| rest::CleanupItem {
             kind,
-            path: path.to_owned(),
+            path: node_path.unwrap_or(path).to_owned(),
             hostname: alert.hostname.to_string(),
-            container: alert_container(alert),
+            container: alert_container(alert).filter(|_| node_path.is_none()),
             command: alert.command().unwrap_or_default().to_owned(),
         }));
     }

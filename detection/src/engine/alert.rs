@@ -4,7 +4,7 @@ use tiercel_alert::{Alert, FieldValue, OMITTED_CONTENT, Text};
 use tiercel_panic::{contain, plant};
 
 use crate::event::{Container, Event, ServerRole};
-use crate::field::{FieldId, Fields, origin_value};
+use crate::field::{EventView, FieldId, FieldRef, Fields, origin_value};
 use crate::output_context::OutputContext;
 use crate::rule::Rule;
 
@@ -93,6 +93,11 @@ pub fn add_context(alert: &mut Alert, event: &Event, context: &OutputContext) {
         }
         if let Some(container) = &event.process.container {
             add_container_fields(alert, container);
+            let given = EventView::new(event, context);
+            let resolved = given.aliases().next().unwrap_or(given);
+            if let Some(path) = resolved.value(&FieldRef::plain(FieldId::FsNodePath)) {
+                add_field(alert, FieldId::FsNodePath, path.to_field_value());
+            }
         }
         let server = event.process.confirmed_server();
         if let Some(server) = server.filter(|server| server.role == ServerRole::Command) {

@@ -210,6 +210,10 @@ pub struct FileDescriptor {
     /// Other names for the same file: the kernel-resolved path, and the canonical path for its
     /// device and inode. A rule matches if it matches any of the names.
     pub aliases: SmallVec<[Text; 2]>,
+    /// For a file that a container's process opened, the path that the kernel resolved. It starts
+    /// with [`NODE_ROOT_LINK`](super::NODE_ROOT_LINK) if it's outside the process's mount namespace
+    /// and in the node's.
+    pub resolved_name: Option<Text>,
     /// The filesystem's device number, encoded as in `stat` (`fd.dev`); 0 if unknown.
     pub device: u64,
     /// Inode number (`fd.ino`); 0 if unknown.
@@ -238,6 +242,7 @@ impl FileDescriptor {
             name,
             raw_name,
             aliases: SmallVec::new(),
+            resolved_name: None,
             device: 0,
             inode: 0,
             generation: 0,

@@ -44,7 +44,7 @@ pub use origin::{Launcher, Origin, Server, ServerRole, SshConnection, SshSocket}
 pub use parameter::{FlagTable, Parameter, ParameterValue, Parameters};
 pub use process::{
     Capabilities, Container, ContainerEntry, ContainerSpec, Descriptors, INIT_PID,
-    KubernetesObject, LINEAGE_DEPTH_MAX, Mount, Process, RuntimeCommand,
+    KubernetesObject, LINEAGE_DEPTH_MAX, Mount, NODE_ROOT_LINK, Process, RuntimeCommand,
 };
 pub use schema::{ParameterType, Schema};
 pub use script::{CodeSource, evaluated_commands, file_name};

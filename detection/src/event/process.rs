@@ -1,6 +1,7 @@
 //! Processes, users and containers: the `proc.*`, `thread.*`, `user.*`, `group.*`, `container.*`
 //! and `k8s.*` fields.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use tiercel_alert::{ProcessSummary, Text, Timestamp};
@@ -17,6 +18,9 @@ const ARGUMENT_BYTES_MAX: usize = 4096;
 
 /// The PID of init.
 pub const INIT_PID: u32 = 1;
+
+/// The node's root directory, for a process that can see the node's init.
+pub const NODE_ROOT_LINK: &str = "/proc/1/root";
 
 /// Capability sets: bit n is capability n in `linux/capability.h`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -122,6 +126,23 @@ pub struct Container {
     pub pod_objects: Arc<[KubernetesObject]>,
     /// `None` until it's received from the API server.
     pub spec: Option<Arc<ContainerSpec>>,
+}
+
+impl Container {
+    /// Returns whether a mount's source is storage that the runtime or kubelet made for this
+    /// container. Docker and Podman keep a volume's files in `_data`.
+    fn owns(&self, source: &str) -> bool {
+        let is_own_id = |name| {
+            let mut ids = self.pod_uid.iter().chain(&self.sandbox_id);
+            name == &*self.full_id || ids.any(|id| !id.is_empty() && name == &**id)
+        };
+        source.ends_with("/_data") || source.split('/').any(is_own_id)
+    }
+}
+
+/// Returns the rest of `path`, if it's in `directory`.
+fn relative_to<'a>(path: &'a str, directory: &str) -> Option<&'a str> {
+    Path::new(path).strip_prefix(directory).ok()?.to_str()
 }
 
 /// Maximum number of ancestor processes listed in an alert. Attacks that start in a container or
@@ -243,6 +264,9 @@ pub struct Process {
     pub container: Option<Arc<Container>>,
     /// `None` for host processes, and if it's unknown.
     pub container_entry: Option<ContainerEntry>,
+    /// Set if a container's process has joined the node's mount namespace or changed its root
+    /// directory to the node's. Holds that directory's path in the process's mount namespace.
+    pub node_root: Option<Text>,
     /// If the original parent has exited, that parent and its ancestors; otherwise empty. The
     /// kernel reparents orphans, so without this list a process could daemonize to hide what
     /// started it.
@@ -311,6 +335,34 @@ impl Process {
             is_named_program && tiercel_linux::is_command(self.program())
         };
         self.descends_from_entrypoint && (self.is_shell() || is_tool())
+    }
+
+    /// Returns whether this is a container's first process (`proc.is_container_init`). It isn't
+    /// PID 1 if the container shares a PID namespace.
+    pub fn is_container_init(&self) -> bool {
+        let is_first_command = self
+            .runtime_command()
+            .is_some_and(|command| command.is_init && command.process == self.key);
+        self.virtual_pid == 1 || is_first_command
+    }
+
+    /// Returns the path on the node of a file that a container's process sees at the resolved
+    /// `path` (`fs.node_path`). Returns `None` for the container's own files and volumes.
+    pub fn node_path(&self, path: &str) -> Option<String> {
+        let container = self.container.as_deref()?;
+        let mut roots = [NODE_ROOT_LINK]
+            .into_iter()
+            .chain(self.node_root.as_deref());
+        if let Some(rest) = roots.find_map(|root| relative_to(path, root)) {
+            return Some(format!("/{rest}"));
+        }
+
+        let mounts = container.mounts.as_deref()?.iter();
+        let (mount, rest) = mounts
+            .filter_map(|mount| Some((mount, relative_to(path, &mount.destination)?)))
+            .min_by_key(|(_, rest)| rest.len())?;
+        let is_nodes = mount.source.starts_with('/') && !container.owns(&mount.source);
+        is_nodes.then(|| super::path::normalize(&format!("{}/{rest}", mount.source)))
     }
 
     /// Returns the address of the client that this command was run for (`proc.server.client`).
@@ -411,4 +463,49 @@ pub struct ContainerSpec {
     /// The commands of the exec probes and lifecycle hooks.
     pub probes: Vec<Vec<Text>>,
     pub is_ephemeral: bool,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn locates_a_containers_files_by_their_mount() {
+        let mounts = [
+            ("/", "/host"),
+            ("/etc/cron.d", "/jobs"),
+            ("/var/lib/kubelet/pods/own/volumes/cache", "/host/cache"),
+            ("/var/lib/docker/volumes/db/_data", "/db"),
+            ("tmpfs", "/dev"),
+        ];
+        let mounts = mounts.map(|(source, destination)| Mount {
+            source: source.into(),
+            destination: destination.into(),
+            ..Mount::default()
+        });
+        let container = Container {
+            full_id: "0123".into(),
+            pod_uid: Some("own".into()),
+            mounts: Some(mounts.into()),
+            ..Container::default()
+        };
+        let process = Process {
+            container: Some(Arc::new(container)),
+            ..Process::default()
+        };
+
+        for (path, expected) in [
+            ("/host", Some("/")),
+            ("/host/etc/shadow", Some("/etc/shadow")),
+            ("/jobs/x", Some("/etc/cron.d/x")),
+            ("/proc/1/root/etc/shadow", Some("/etc/shadow")),
+            ("/hostile/x", None),
+            ("/host/cache/x", None),
+            ("/db/x", None),
+            ("/dev/x", None),
+            ("/etc/shadow", None),
+        ] {
+            assert_eq!(process.node_path(path).as_deref(), expected, "{path}");
+        }
+    }
 }

@@ -31,7 +31,7 @@ impl FieldId {
         self.is_changed_path()
             || matches!(
                 self,
-                Self::FsPathName | Self::FsPathSource | Self::FsPathTarget
+                Self::FsNodePath | Self::FsPathName | Self::FsPathSource | Self::FsPathTarget
             )
     }
 
@@ -346,6 +346,8 @@ fields! {
     FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [NOT_LIVE] "server ports of the polled file descriptors";
     FsKey "fs.key": Path Text "CHARBUF" None [] "unique ID of the opened or executed file (device, inode and inode generation); stable \
          across renames";
+    FsNodePath "fs.node_path": Path Text "CHARBUF" None [] "path on the node of a file that a container opened or wrote, unless it's in the container's own \
+         files or volumes; added to every alert";
     FsPathLinked "fs.path.linked": Path Text "CHARBUF" None [] "target of a new hard link or symlink; also matched after symlink resolution";
     FsPathName "fs.path.name": Path Text "CHARBUF" None [] "path argument of a successful single-path syscall; also matched after symlink resolution";
     FsPathNameraw "fs.path.nameraw": Path Text "CHARBUF" None [] "fs.path.name as the program passed it";
@@ -595,9 +597,11 @@ fields! {
     ProcFdlimit "proc.fdlimit": Process Signed "INT64" None [ON_DEMAND] "open file descriptor limit";
     ProcFdopencount "proc.fdopencount": Process Unsigned "UINT64" None [ON_DEMAND] "number of open file descriptors; for execve, the number at the time of the event";
     ProcFdusage "proc.fdusage": Process Double "DOUBLE" None [ON_DEMAND] "open file descriptors as a percentage of the limit";
+    ProcHasEnteredNode "proc.has_entered_node": Process Bool "BOOL" None [] "whether a container's process, or an ancestor, joined the node's mount namespace or chrooted into the node";
     ProcHasUnexplainedPrivileges "proc.has_unexplained_privileges": Process Bool "BOOL" None [] "whether the process has capabilities that no executable or syscall could have granted";
     ProcIsArgsTruncated "proc.is_args_truncated": Process Bool "BOOL" None [] "whether the arguments reached the 4096-byte capture limit";
     ProcIsContainerHealthcheck "proc.is_container_healthcheck": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
+    ProcIsContainerInit "proc.is_container_init": Process Bool "BOOL" None [] "whether the process is PID 1 in its namespace, or the first process of a container that shares one";
     ProcIsContainerLivenessProbe "proc.is_container_liveness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
     ProcIsContainerReadinessProbe "proc.is_container_readiness_probe": Container Bool "BOOL" None [NEVER_SET] "not reported by container runtimes";
     ProcIsEntrypoint "proc.is_entrypoint": Process Bool "BOOL" None [] "whether the process is a container's startup script, or a command-line tool that the script runs \

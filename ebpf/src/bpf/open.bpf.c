@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* The `open` syscall family. Records both the path argument and the file that was opened. */
+#include "ownership.h"
 #include "real_path.h"
 #include "reserve.h"
 
@@ -142,6 +143,11 @@ __noinline int record_open(void)
 		fill_syscall_header(&record->header, scratch, RECORD_OPEN);
 	fill_open_flags(record, scratch);
 	record->generation = file ? inode_generation((u64)BPF_CORE_READ(file, f_inode)) : 0;
+	if (file && !is_in_host_namespaces()) {
+		struct mount *mount = file_mount(file);
+
+		record->mount_namespace = BPF_CORE_READ(mount, mnt_ns, ns.inum);
+	}
 	record->created = file && BPF_CORE_READ(file, f_mode) & FMODE_CREATED;
 	if (scratch->call.plan.open_how >= 0 && file && !record->uncertain)
 		verify_open_how(record, file);

@@ -234,6 +234,9 @@ struct open_record {
 	u32 generation;
 	/* Set if the file is empty, and only user memory says whether O_TRUNC emptied it. */
 	u32 truncation_unknown;
+	/* The namespace of the file's mount, which can differ from the process's. */
+	u32 mount_namespace;
+	u32 padding;
 };
 
 struct network_record {

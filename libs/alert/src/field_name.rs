@@ -94,7 +94,8 @@ static IDENTIFIER_WORDS: Words = LazyLock::new(|| {
 static INSTANCE_FIELDS: Words = LazyLock::new(|| {
     words(
         "container.id container.full.id container.image.digest container.image.id container.image.tag \
-         container.ip container.labels evt.hostname fd.lip k8s.pod.labels ka.user.pod.name",
+         container.ip container.labels evt.hostname fd.lip fs.node.path k8s.pod.labels \
+         ka.user.pod.name",
     )
 });
 

@@ -351,6 +351,9 @@ pub struct Open {
     /// The file is empty, and only user memory says whether `O_TRUNC` emptied it.
     #[serde(deserialize_with = "or_default")]
     pub truncation_unknown: bool,
+    /// Inode number of the namespace that the file's mount belongs to; 0 if unknown.
+    #[serde(deserialize_with = "or_default")]
+    pub mount_namespace: u32,
 }
 
 /// A socket address.

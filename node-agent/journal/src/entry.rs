@@ -8,7 +8,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use serde_json::json;
 use tiercel_alert::{FieldValue, Redactor, Text, Timestamp};
-use tiercel_detection::event::{Container, Endpoint, Origin, Process};
+use tiercel_detection::event::{Container, Endpoint, NODE_ROOT_LINK, Origin, Process};
 use tiercel_detection::field::{FieldId, origin_value};
 use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
 use tiercel_proto::v1::journal_entry::Kind;
@@ -56,6 +56,11 @@ impl EntryBuilder {
         let mask_path = |path: &str| {
             let masked = redactor.and_then(|redactor| redactor.mask_path(path));
             masked.unwrap_or_else(|| path.to_owned())
+        };
+        let locate = |path: &str| {
+            let target = path.strip_prefix(NODE_ROOT_LINK).unwrap_or(path);
+            let node_path = process.node_path(path).map(|path| mask_path(&path));
+            (mask_path(target), node_path.unwrap_or_default())
         };
 
         // Exits are kept small, except that a daemon's exit must show which unit it ran in.
@@ -116,7 +121,7 @@ impl EntryBuilder {
                 Kind::Dns
             }
             Action::Write(path) => {
-                entry.target = mask_path(path);
+                (entry.target, entry.node_path) = locate(path);
                 Kind::Write
             }
             Action::TemporaryFiles(directory, count) => {
@@ -125,7 +130,7 @@ impl EntryBuilder {
                 Kind::TemporaryFiles
             }
             Action::ReadSecret(path) => {
-                entry.target = mask_path(path);
+                (entry.target, entry.node_path) = locate(path);
                 Kind::ReadSecret
             }
             Action::Alert { rule, root } => {
@@ -343,6 +348,7 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
         ("proc.script.sha256", &entry.script_sha256),
         ("proc.server.client", &entry.server_client),
         (target_key, &entry.target),
+        ("fs.node_path", &entry.node_path),
         (resolution_key, &entry.resolution),
     ] {
         if !text.is_empty() {

@@ -1,6 +1,7 @@
 //! Selects the events that belong in the journal. This is on the hot path, so it copies as little
 //! as possible and leaves building the entries to the journal thread.
 
+use std::borrow::Cow;
 use std::hash::{BuildHasher as _, Hash};
 use std::sync::mpsc::{self, Receiver, SyncSender};
 use std::sync::{Arc, OnceLock};
@@ -459,6 +460,8 @@ impl Recorder {
                 return None;
             }
 
+            let path = name_on_node(event).map_or(path, |name| Cow::Borrowed(&**name));
+
             // A job file may have been removed since this process last wrote it.
             let should_record = persistence.and_then(JobFile::from_persistence).is_some()
                 || !self.hold_if_new(event, &path)
@@ -473,7 +476,7 @@ impl Recorder {
         let mut names = std::iter::once(&fd.name).chain(&fd.aliases);
         let secret = names.find(|name| is_secret_file(name))?;
         self.is_new(event, (false, &**secret))
-            .then(|| Action::ReadSecret(secret.clone()))
+            .then(|| Action::ReadSecret(name_on_node(event).unwrap_or(secret).clone()))
     }
 
     fn hold_if_new(&self, event: &Event, path: &str) -> bool {
@@ -500,6 +503,12 @@ impl Recorder {
             }
         }
     }
+}
+
+/// If a container opened one of the node's files, returns the name from which its location follows.
+fn name_on_node(event: &Event) -> Option<&Text> {
+    let name = event.fd.as_ref()?.resolved_name.as_ref();
+    name.filter(|name| event.process.node_path(name).is_some())
 }
 
 /// Records that a process's program accessed `object`. Returns `false` if the access was already

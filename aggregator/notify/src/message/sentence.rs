@@ -35,6 +35,7 @@ struct Action<'a> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum ActionKind {
     Watched,
+    Escape,
     Download,
     NetworkInput,
     Change,
@@ -61,12 +62,13 @@ pub fn summarize(origin: &Origin, alerts: &[&Alert]) -> String {
     alerts.retain(|alert| alert.kubernetes_user() == user);
     let subject = describe_subject(origin, most_severe, &alerts);
 
-    // An escalation only repeats other alerts. If it comes alone, its steps stand in for them.
+    // An escalation only repeats other alerts. If it comes alone, its steps stand in for them,
+    // unless they're API requests, which have no command.
     let steps = steps_as_alerts(most_severe);
     let is_escalation = |alert: &Alert| alert.text("step1.alert.rule").is_some();
     if !alerts.iter().all(|alert| is_escalation(alert)) {
         alerts.retain(|alert| !is_escalation(alert));
-    } else if !steps.is_empty() {
+    } else if !steps.is_empty() && user.is_none() {
         alerts = steps.iter().collect();
     }
 
@@ -280,6 +282,7 @@ fn describe_action(alert: &Alert, commands: &BTreeSet<&str>) -> (ActionKind, Str
         .is_some_and(|result| !matches!(result, "SUCCESS" | "EINPROGRESS"));
 
     describe_request(alert)
+        .or_else(|| describe_node_access(alert))
         .or_else(|| describe_download(alert, commands))
         .or_else(|| describe_object(alert))
         .or_else(|| describe_program(alert))
@@ -318,6 +321,27 @@ fn describe_request(alert: &Alert) -> Option<(ActionKind, String)> {
         namespace.unwrap_or_default()
     );
     Some((ActionKind::Request, phrase))
+}
+
+/// Describes what a container did outside of itself.
+fn describe_node_access(alert: &Alert) -> Option<(ActionKind, String)> {
+    let node = || {
+        let noun = if alert.pod().is_some() {
+            "node"
+        } else {
+            "host"
+        };
+        format!("{noun} {}", quote(&alert.hostname))
+    };
+    if alert.is_true("proc.has_entered_node") {
+        return Some((ActionKind::Escape, format!("escaped to {}", node())));
+    }
+
+    let path = quote(alert.text("fs.node_path")?);
+    Some(match alert.text("fs.path.written") {
+        Some(_) => (ActionKind::Change, format!("changed {path} on {}", node())),
+        None => (ActionKind::Access, format!("accessed {path} on {}", node())),
+    })
 }
 
 fn describe_download(alert: &Alert, commands: &BTreeSet<&str>) -> Option<(ActionKind, String)> {
@@ -504,11 +528,40 @@ mod tests {
     }
 
     #[test]
+    fn names_the_node_that_a_container_reached() {
+        let in_pod = |mut fields: serde_json::Value| {
+            fields["k8s.ns.name"] = json!("shop");
+            fields["k8s.pod.name"] = json!("cart-0");
+            fields
+        };
+        let escape = json!({"proc.has_entered_node": true});
+        let write = json!({"fs.path.written": "/data/x", "fs.node_path": "/etc/cron.d/x"});
+        check(
+            "syscall",
+            &[in_pod(escape), in_pod(write)],
+            "A pod of shop/cart escaped to node db-1 and changed /etc/cron.d/x on node db-1.",
+        );
+    }
+
+    #[test]
     fn names_a_watched_indicator() {
         check(
             "syscall",
             &[json!({"proc.name": "curl", "watch.value": "203.0.113.80"})],
             "A process on db-1 matched the watched indicator 203.0.113.80.",
+        );
+    }
+
+    #[test]
+    fn lone_escalation_of_requests_is_described_by_its_rule() {
+        let escalation = json!({
+            "ka.user.name": "kim", "step1.alert.rule": "Secrets listed",
+            "correlation.objects": ["secrets"], "correlation.actors": ["kim"],
+        });
+        check(
+            "k8s_audit",
+            &[escalation],
+            "Kubernetes user kim triggered the rule \"Custom rule\".",
         );
     }
 

@@ -5,7 +5,7 @@ use super::super::catalog::other_fields;
 use super::super::{FieldId, Value};
 use super::event_view::EventView;
 use super::{descriptor, generic};
-use crate::event::{Event, EventKind, ParameterValue, kinds};
+use crate::event::{Event, EventKind, NODE_ROOT_LINK, ParameterValue, kinds};
 
 /// Returns an `fs.*` field's value, or `None` if the event doesn't have it.
 pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
@@ -14,6 +14,9 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     }
     if id == FieldId::FsKey {
         return key(view);
+    }
+    if id == FieldId::FsNodePath {
+        return node_path(view).map(Value::owned);
     }
 
     // The remaining fields are missing if the syscall failed.
@@ -39,6 +42,7 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::FsPathTargetraw => (source_and_target(kind)?.1, true),
         // These were handled above.
         FieldId::FsKey
+        | FieldId::FsNodePath
         | FieldId::FsPathWritten
         | FieldId::FsPathRemoved
         | FieldId::FsPathLinked => return None,
@@ -69,6 +73,21 @@ fn key(view: EventView<'_>) -> Option<Value<'_>> {
     };
 
     (device != 0 && inode != 0).then(|| Value::owned(format!("{device}:{inode}:{generation}")))
+}
+
+fn node_path(view: EventView<'_>) -> Option<String> {
+    let Event { process, fd, .. } = view.event;
+    let container = process.container.as_deref()?;
+    if let Some(path) = fd.as_ref().and_then(|fd| fd.resolved_name.as_ref()) {
+        return process.node_path(path);
+    }
+
+    let Value::Text(path) = changed_path(view, FieldId::FsPathWritten)? else {
+        return None;
+    };
+    // The kernel didn't resolve this path, so its PID 1 may be the container's.
+    let is_own_root = path.starts_with(NODE_ROOT_LINK) && container.host_pid != Some(true);
+    process.node_path(&path).filter(|_| !is_own_root)
 }
 
 /// Returns the path that was written, removed or linked to, regardless of which syscall was used.

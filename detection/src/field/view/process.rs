@@ -65,6 +65,8 @@ pub(super) fn value<'a>(view: EventView<'a>, field: &FieldRef) -> Option<Value<'
         FieldId::ProcScript => Value::text(process.script.as_deref()?),
         FieldId::ProcProgram => Value::text(process.program()),
         FieldId::ProcRealName => Value::text(&process.real_name),
+        FieldId::ProcHasEnteredNode => Value::Bool(process.node_root.is_some()),
+        FieldId::ProcIsContainerInit => Value::Bool(process.is_container_init()),
         FieldId::ProcIsEntrypoint => Value::Bool(process.is_entrypoint()),
         FieldId::ProcIsInstalled => Value::Bool(process.is_installed),
         FieldId::ProcTrustedProgram => Value::text(process.trusted_program.as_deref()?),

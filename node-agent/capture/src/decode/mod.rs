@@ -195,6 +195,7 @@ fn open(bytes: &[u8]) -> Option<KernelEventData> {
         inode_generation: record.generation,
         real_path_unknown: is_truncated(record.real_path),
         truncation_unknown: record.truncation_unknown != 0,
+        mount_namespace: record.mount_namespace,
     }))
 }
 

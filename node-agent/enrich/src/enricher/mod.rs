@@ -5,6 +5,7 @@ mod container_start;
 mod counters;
 mod dns;
 mod names;
+mod node_root;
 mod open_logins;
 mod process_lookup;
 mod program;
@@ -21,6 +22,7 @@ use rustc_hash::FxHashMap;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_capture::kernel_event::{EntryPoint, Fork, KernelEvent, KernelEventData};
 use tiercel_agent_host::helper;
+use tiercel_agent_host::host_files::MOUNT_NAMESPACE;
 use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
@@ -596,6 +598,7 @@ impl Enricher {
             sockets: &mut self.sockets,
             host: self.host.as_mut(),
             now_ns: kernel_event.boot_ns,
+            host_mount_namespace: self.containers.host_namespaces()[MOUNT_NAMESPACE],
         };
 
         Some(match &kernel_event.data {

@@ -57,7 +57,7 @@ impl Enricher {
     /// process still has the runtime's identity.
     pub(super) fn record_container_start(&mut self, id: ProcessInstance, now_ns: u64) -> bool {
         let is_first = self.processes.get(id).is_some_and(|process| {
-            process.virtual_pid == 1
+            process.is_container_init()
                 && process.exec_count == 1
                 && process.is_installed
                 && SELF_COPYING_PROGRAMS.contains(&&*process.real_name)

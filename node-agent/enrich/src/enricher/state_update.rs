@@ -33,6 +33,7 @@ impl Enricher {
                 result: 0..,
                 ..
             }) => {
+                self.change_mount_namespace(id, task.namespaces[MOUNT_NAMESPACE]);
                 return self.update_identity(id, task, kernel_event.boot_ns);
             }
             // A DNS event carries the credentials that the process had when it chose the DNS
@@ -130,7 +131,10 @@ impl Enricher {
         let possible_entrypoint = self
             .processes
             .get(id)
-            .filter(|process| process.descends_from_entrypoint || task.virtual_pid == 1)
+            .filter(|process| {
+                let is_runtime = container.is_some() && process.runtime_command().is_none();
+                process.descends_from_entrypoint || is_runtime || task.virtual_pid == 1
+            })
             .cloned();
 
         let boot_offset_ns = self.boot_offset_ns;
@@ -345,16 +349,16 @@ impl Enricher {
         self.open_logins.add(id, &self.processes);
     }
 
-    /// Updates the working directory after `chdir` or `fchdir`.
+    /// Updates the working or root directory after `chdir`, `fchdir` or `chroot`.
     fn change_directory(&mut self, id: ProcessInstance, call: &PathCall) {
-        let (Some(kinds::CHDIR | kinds::FCHDIR), Some(directory)) =
-            (kind_for_syscall(call.syscall), &call.file)
-        else {
-            return;
-        };
-
-        let cwd: Text = path::with_trailing_slash(&directory.path).into();
-        self.processes.update(id, |process| process.cwd = cwd);
+        match (kind_for_syscall(call.syscall), &call.file) {
+            (Some(kinds::CHDIR | kinds::FCHDIR), Some(directory)) => {
+                let cwd: Text = path::with_trailing_slash(&directory.path).into();
+                self.processes.update(id, |process| process.cwd = cwd);
+            }
+            (Some(kinds::CHROOT), Some(directory)) => self.change_root(id, directory),
+            _ => {}
+        }
     }
 
     /// Updates credentials, namespaces and IDs. The command name is left unchanged to match Falco.

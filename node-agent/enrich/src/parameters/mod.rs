@@ -68,6 +68,7 @@ pub(super) struct ParameterContext<'a> {
     pub(super) host: &'a mut dyn Host,
     /// The event timestamp, in nanoseconds since boot.
     pub(super) now_ns: u64,
+    pub(super) host_mount_namespace: u32,
 }
 
 /// The type-specific part of an event.

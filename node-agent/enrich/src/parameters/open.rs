@@ -7,7 +7,8 @@ use tiercel_detection::event::flags::{
 };
 use tiercel_detection::event::path::is_normalized;
 use tiercel_detection::event::{
-    EventKind, FdKind, FileDescriptor, Parameter, ParameterValue, Parameters, Trust, kinds,
+    EventKind, FdKind, FileDescriptor, NODE_ROOT_LINK, Parameter, ParameterValue, Parameters,
+    Trust, kinds,
 };
 
 use super::{
@@ -98,6 +99,16 @@ fn apply_result(fd: &mut FileDescriptor, open: &Open, context: &mut ParameterCon
         fd.upper_layer = file.upper_layer;
         fd.lower_layer = file.lower_layer;
         files::add_aliases(fd, file, context);
+        if context.process.container.is_some() && file.path.starts_with('/') {
+            let is_through_proc = open.mount_namespace != 0
+                && open.mount_namespace == context.host_mount_namespace
+                && open.mount_namespace != context.process.mount_namespace;
+            fd.resolved_name = Some(if is_through_proc {
+                format!("{NODE_ROOT_LINK}{}", file.path).into()
+            } else {
+                file.path.clone()
+            });
+        }
     }
     if let Some(real_path) = &open.real_path {
         files::add_alias(fd, real_path);

@@ -465,6 +465,43 @@ fn in_container(mut kernel_event: KernelEvent, cgroup: &str) -> KernelEvent {
 }
 
 #[test]
+fn container_enters_the_node_through_any_host_namespace() {
+    const SETNS: u32 = 308;
+    let [host, container] = [HOST_NAMESPACES, CONTAINER_NAMESPACES].map(|all| all[MOUNT_NAMESPACE]);
+    let (service, unshared) = (77, 78);
+
+    for (namespaces, has_entered) in [
+        (&[host][..], true),
+        (&[service], true),
+        (&[host, unshared], true),
+        (&[host, container], false),
+        (&[unshared], false),
+    ] {
+        let mut enricher = enricher(&TestHost::default());
+        let mut service_start = exec(150, 1, "journald");
+        task_mut(&mut service_start).namespaces[MOUNT_NAMESPACE] = service;
+        enricher.handle(&service_start);
+        let cgroup = format!("/docker/{CONTAINER_ID}");
+        enricher.handle(&in_container(exec(200, 100, "sh"), &cgroup));
+        enricher.handle(&in_container(exec(201, 200, "nsenter"), &cgroup));
+
+        let events = namespaces.iter().map(|namespace| {
+            let mut changed = task(201, 200, "nsenter");
+            changed.namespaces[MOUNT_NAMESPACE] = *namespace;
+            let call = Scalar {
+                syscall: SETNS,
+                task: Some(Box::new(changed)),
+                ..Scalar::default()
+            };
+            enricher.handle(&kernel_event(201, KernelEventData::Scalar(call)))
+        });
+        let last = Vec::from_iter(events).pop().flatten().unwrap();
+        let node_path = last.process.node_path("/etc/crontab");
+        assert_eq!(node_path.is_some(), has_entered, "{namespaces:?}");
+    }
+}
+
+#[test]
 fn runtime_may_copy_itself_until_it_has_the_container_mounts() {
     let mut runtime_namespaces = HOST_NAMESPACES;
     runtime_namespaces[MOUNT_NAMESPACE] = 77;

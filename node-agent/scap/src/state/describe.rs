@@ -191,6 +191,7 @@ fn descriptor(
             name_changed: *descriptor.name != *old_name,
             socket: socket(state, tid, descriptor),
             aliases: SmallVec::new(),
+            resolved_name: None,
         },
         None => requested_file(state, call, kind, number),
     }
