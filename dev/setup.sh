@@ -10,7 +10,7 @@
 set -euo pipefail
 
 readonly task=${1:-build}
-readonly rust_minimum=1.95
+readonly rust_minimum=1.100
 root=$(cd "$(dirname "$0")/.." && pwd -P)
 readonly root tools=$root/.tools
 cd "$root"
@@ -422,7 +422,7 @@ need_nextest() { command -v cargo-nextest >/dev/null || need_conda_packages next
 
 # Debian 12 and Ubuntu 24.04 have only Node.js 18.
 need_node() {
-  command -v npm >/dev/null && version_at_least "$(node --version)" v20.19 || need_conda_packages node nodejs=22
+  command -v npm >/dev/null && version_at_least "$(node --version)" v26 || need_conda_packages node nodejs=26
 }
 
 need_compat_data() {

@@ -16,7 +16,7 @@ permissions:
 
 env:
   # One compiler for the lints, the tests and the release.
-  RUSTUP_TOOLCHAIN: 1.95.0
+  RUSTUP_TOOLCHAIN: 1.100.1
   CARGO_INCREMENTAL: 0
   CARGO_PROFILE_DEV_DEBUG: false
 
@@ -106,7 +106,7 @@ jobs:
     timeout-minutes: 240
     # Debian 12 with rustup. The images ship this Debian release's C library.
     container:
-      image: rust:1.95.0-bookworm
+      image: rust:1.100.1-bookworm
       # Required by buildah and by the release test's network namespace.
       options: --privileged
     env:

@@ -1,12 +1,6 @@
 //! Checks that the built-in rules load without warnings, pass their examples, detect attacks on a
 //! real kernel, and ignore benign activity.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::collections::{BTreeSet, HashMap};
 use std::path::{Path, PathBuf};
 use std::process::Command;

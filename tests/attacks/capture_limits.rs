@@ -1,7 +1,5 @@
 //! Runs processes at and just past the capture limits.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::path::Path;
 use std::process::Command;
 

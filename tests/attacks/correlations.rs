@@ -1,7 +1,5 @@
 //! Tests correlation rules, and the fields that they group events by, against a real agent.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeSet;
 use std::process::Command;
 

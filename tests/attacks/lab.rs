@@ -5,7 +5,6 @@
 //! A to D, each of which has its own address.
 
 #![expect(clippy::string_slice, reason = "a panic only fails the test")]
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -6,7 +6,6 @@ mod capture_limits;
 mod correlations;
 mod known_attacks;
 mod lab;
-#[expect(clippy::unwrap_used, reason = "tests panic on errors")]
 #[path = "../../node-agent/tests/kernel/preemption.rs"]
 mod preemption;
 mod provenance;

@@ -1,8 +1,6 @@
 //! Tests the fields for servers, downloads and copies against a real agent. The rules select few
 //! event types, so the agent has to capture the others on its own.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use tiercel_tests::harness::workloads::attack_steps::{AttackTest, step_alerts};
 use tiercel_tests::harness::{missing_kernel_support, skip};
 

@@ -1,12 +1,6 @@
 //! Self-protection tests. Tampering with the agent triggers an alert that identifies the attacking
 //! process, regardless of which rules are loaded. Benign access triggers no alert.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::process::Command;
 use std::time::Duration;
 

@@ -5,11 +5,6 @@
 //! pairs and 50,000 connections.
 
 #![cfg(target_arch = "x86_64")]
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
 
 use std::fs;
 use std::io::Write as _;

@@ -2,12 +2,6 @@
 //! raises the same alerts as Falco 0.44.1 with the same rule files. The expected results were
 //! recorded from Falco.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::fmt::Write as _;
 use std::path::PathBuf;
 

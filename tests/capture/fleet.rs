@@ -1,7 +1,5 @@
 //! A fixture with real agents and a real cluster, for the journal and response tests.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::path::Path;
 use std::process::Command;
 use std::time::Duration;

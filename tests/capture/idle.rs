@@ -1,7 +1,5 @@
 //! Tests how often an idle agent wakes up.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::PathBuf;

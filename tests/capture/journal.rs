@@ -1,7 +1,5 @@
 //! End-to-end journal tests with real programs, agents and a cluster.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::fs;
 use std::net::TcpListener;
 use std::path::Path;

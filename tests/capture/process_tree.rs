@@ -1,8 +1,6 @@
 //! Checks that every member can show a container process's ancestry and the agent's rules, and that
 //! the cluster reports the agent's missing hooks.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::time::Duration;
 
 use serde_json::Value;

@@ -3,12 +3,6 @@
 //!
 //! Consecutive seeds start with different faults, so together the tests cover every fault.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::ops::RangeInclusive;
 use std::process::Command;
 use std::time::Duration;

@@ -4,12 +4,6 @@
 //! Events are posted to the agent's audit webhook, so the event count is known and no BPF programs
 //! are needed.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;

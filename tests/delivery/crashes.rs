@@ -1,8 +1,6 @@
 //! Plants crashes in the real binaries. An input that contains `panic-in-SITE` or
 //! `overflow-in-SITE` triggers one at the `tiercel_panic::plant` call with that name.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

@@ -5,12 +5,6 @@
 //! is paused while the agent is down, so the only events that can be lost are those the agent had
 //! captured but not yet spooled when it was killed.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;

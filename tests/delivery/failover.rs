@@ -1,12 +1,6 @@
 //! Kills the leader of a three-member cluster under load. No acked alert may be lost or counted
 //! twice, and redelivered notifications must be marked as possible duplicates.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::Path;

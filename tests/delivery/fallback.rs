@@ -1,8 +1,6 @@
 //! While the cluster is down, each critical alert is written to the fallback output once. When the
 //! cluster recovers, it counts those alerts under the same IDs.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -1,8 +1,6 @@
 //! Critical alerts and heartbeats still reach the cluster while a process floods the agent with
 //! alerts.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::path::Path;
 use std::time::{Duration, Instant};
 

@@ -1,8 +1,6 @@
 //! Runs real aggregators whose history is corrupt or whose history writer has stalled. Every member
 //! must either serve all acked alerts or report what it's missing.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::fs;
 use std::ops::Range;
 use std::process::Command;

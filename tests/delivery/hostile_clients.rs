@@ -4,12 +4,6 @@
 //! peak memory growth must be under [`GROWTH_MIB_MAX`]. Without the listener limits, most of these
 //! attacks would use several times that much.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-#![expect(
-    clippy::print_stdout,
-    reason = "tests report memory use after each attack"
-)]
-
 use std::error::Error as _;
 use std::io::Write as _;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,7 +1,5 @@
 //! Connects two Kubernetes clusters with the same node and workload names to one aggregator.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::net::SocketAddr;
 use std::time::Duration;
 

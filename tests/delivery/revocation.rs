@@ -1,7 +1,5 @@
 //! Revokes stolen keys with `tiercelctl`, using a real cluster and real agents.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::fs;
 use std::process::Command;
 use std::time::Duration;

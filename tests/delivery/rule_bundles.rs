@@ -1,8 +1,6 @@
 //! Tests fleet-wide rule distribution with `tiercelctl rules`, using a real cluster, real agents
 //! and a real OCI registry.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::fs;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;

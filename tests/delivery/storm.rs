@@ -3,11 +3,6 @@
 //! count the dropped events, and identify the offending cgroup.
 
 #![cfg(target_arch = "x86_64")]
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
 
 use std::collections::BTreeSet;
 use std::io::Write as _;

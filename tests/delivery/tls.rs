@@ -1,7 +1,5 @@
 //! A real aggregator's listeners reject peers without a valid certificate and log the reason.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::io::Write;
 use std::net::{SocketAddr, TcpStream};
 use std::path::Path;

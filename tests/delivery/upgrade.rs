@@ -2,12 +2,6 @@
 //! built from the patches in `tests/support/upgrade/next-release`, which add agent messages, a
 //! field to the replicated state, and a history format.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};

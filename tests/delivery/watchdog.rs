@@ -1,8 +1,6 @@
 //! Kills two of three members. Watchdog notifications must stop, then resume once quorum is
 //! restored.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::time::Duration;
 
 use serde_json::{Value, json};

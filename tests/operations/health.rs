@@ -1,8 +1,6 @@
 //! Injects faults and checks that each one shows up in every health report within a minute, clears
 //! once it's fixed, and doesn't cause any alerts to be lost.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};

@@ -119,7 +119,6 @@ fn script_path(name: &str) -> PathBuf {
 }
 
 /// Runs a script that uses the simulated hosts in `dev/lifecycle/hosts.sh`.
-#[expect(clippy::unwrap_used, reason = "tests panic on errors")]
 fn run_on_hosts(name: &str) {
     if !nix::unistd::geteuid().is_root() {
         return skip(name, "requires root");

@@ -1,8 +1,6 @@
 //! Tests for the Prometheus alerts and Grafana dashboards. Every alert must fire in its test case,
 //! and every query must return data.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeSet;
 use std::fs;
 use std::net::SocketAddr;

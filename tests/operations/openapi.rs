@@ -1,7 +1,5 @@
 //! Uses Schemathesis to send valid and invalid requests to the routes in the OpenAPI document.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::process::Command;
 
 use serde_json::json;

@@ -1,14 +1,12 @@
 //! Routes select the same receivers as Alertmanager's. Its `amtool` provides the expected results.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::collections::BTreeSet;
 use std::process::Command;
 use std::time::Duration;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use tiercel_tests::harness::{Cluster, ClusterSetup, Host, Pki, Scratch, run_with_timeout};
 

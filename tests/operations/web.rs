@@ -3,8 +3,6 @@
 //!
 //! The `tests/browser` and `tests/oidc` directories mentioned below are in `aggregator/web`.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
@@ -34,8 +32,8 @@ fn missing_tools(package: &str) -> Option<&'static str> {
         .split('.')
         .next()
         .and_then(|major| major.parse().ok());
-    if major.is_none_or(|major| major < 20) {
-        return Some("Node 20 or newer is not installed");
+    if major.is_none_or(|major| major < 26) {
+        return Some("Node 26 or newer is not installed");
     }
     (!web_dir().join("node_modules").join(package).exists())
         .then_some("npm packages are missing; run `make setup`")

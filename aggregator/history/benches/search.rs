@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Timestamp};
 use tiercel_detection::search::SearchCondition;
 use tiercel_history::{FacetQuery, Filter, History, Holds, Query, Retention};

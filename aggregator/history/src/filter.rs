@@ -38,7 +38,7 @@ impl ProcessFilter {
         let Some((Value::Text(sender), processes)) = items.split_first() else {
             return false;
         };
-        let is_match = |process: &[Value<'_>]| {
+        let is_match = |process: &[Value<'_>; 2]| {
             let [Value::Unsigned(pid), Value::Unsigned(started_at)] = process else {
                 return false;
             };
@@ -46,7 +46,7 @@ impl ProcessFilter {
                 u64::from(target.pid) == *pid && target.started_near(Timestamp(*started_at))
             })
         };
-        **sender == *self.sender.name && processes.chunks_exact(2).any(is_match)
+        **sender == *self.sender.name && processes.as_chunks().0.iter().any(is_match)
     }
 }
 

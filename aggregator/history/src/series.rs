@@ -131,8 +131,7 @@ impl SeriesTable {
     }
 
     pub(crate) fn encode(&mut self, format: u32) -> Vec<u8> {
-        let mut bytes =
-            postcard::to_stdvec(&(format, &*self)).expect("series table should serialize");
+        let mut bytes = postcard::to_vec(&(format, &*self)).expect("series table should serialize");
         bytes.extend(crc32fast::hash(&bytes).to_le_bytes());
         self.file_bytes = bytes.len() as u64;
         bytes

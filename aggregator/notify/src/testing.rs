@@ -114,8 +114,7 @@ pub(crate) async fn proxy_with_tls(directory: &Path, host: &str, port: u16) -> H
     let pair = rcgen::generate_simple_self_signed([host.to_owned()]).unwrap();
     let ca_file = directory.join(format!("{host}.crt"));
     fs::write(&ca_file, pair.cert.pem()).unwrap();
-    let config =
-        ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(tiercel_tls::provider());
     let config = config
         .with_safe_default_protocol_versions()
         .unwrap()

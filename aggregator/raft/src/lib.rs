@@ -24,6 +24,8 @@
 //!   `health/components.rs` checks this member's commits, disk, clock and certificate.
 //! - `recovery` creates a new cluster from a backup or a surviving member's data.
 
+#![expect(clippy::result_large_err, reason = "openraft defines these errors")]
+
 mod blocking;
 mod clock;
 mod cluster;

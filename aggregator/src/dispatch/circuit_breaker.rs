@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 /// The concurrency limit for a healthy receiver.
 pub(super) const CONCURRENT_ATTEMPTS_MAX: usize = 8;

@@ -63,7 +63,7 @@ impl TestServer {
 
         // The client needs a crypto provider. Ignore the error if another test already installed
         // one.
-        drop(rustls::crypto::ring::default_provider().install_default());
+        tiercel_tls::install_provider();
         let client = Client::builder().tls_certs_only([]).build().unwrap();
         Self {
             url,

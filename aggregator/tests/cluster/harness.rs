@@ -1,6 +1,8 @@
 //! A harness that runs several members in one process, each with its own threads, data directory,
 //! certificates and sockets.
 
+#![expect(clippy::result_large_err, reason = "openraft defines these errors")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::TcpListener;
 use std::ops::Range;

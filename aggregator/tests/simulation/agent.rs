@@ -16,7 +16,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use futures::stream::{FuturesOrdered, StreamExt as _};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_aggregator::ingest::{EarlierBatch, Parser};
 use tiercel_alert::{Alert, FieldValue, Priority, Text, Timestamp};

@@ -12,7 +12,7 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tiercel_aggregator::dispatch::RelayTransport;
 use tiercel_alert::Text;
 use tiercel_notify::{Archive, DeliveryError, Notifier, Receiver, RejectedAlert};

@@ -5,7 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::{IndexedMutRandom as _, IndexedRandom as _};
 
 use super::lan::Lan;

@@ -1,11 +1,13 @@
 //! A simulated network that delays and drops messages and can be partitioned.
 
+#![expect(clippy::result_large_err, reason = "openraft defines these errors")]
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tiercel_raft::testing::openraft::OptionalSend;
 use tiercel_raft::testing::openraft::error::{
     Fatal, RPCError, RemoteError, ReplicationClosed, StreamingError, Timeout, Unreachable,

@@ -36,7 +36,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_certs::{Ca, Request, Validity};
 use tiercel_detection::search::matcher::Matcher;

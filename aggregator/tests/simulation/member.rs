@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use actix::Arbiter;
 use futures::FutureExt as _;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tempfile::TempDir;
 use tiercel_aggregator::dispatch::{Relay, RelayService, archives};
 use tiercel_aggregator::ingest::{self, AlertSubmitter, Parser};

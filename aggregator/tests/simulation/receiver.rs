@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use rand::Rng as _;
+use rand::RngExt as _;
 use tiercel_alert::Text;
 use tiercel_notify::{DeliveryError, Notifier, Receiver};
 use tiercel_state::Notification;

@@ -2,7 +2,7 @@
 //! without a cluster. A seed takes only milliseconds, so this test can run enough seeds to reach
 //! rare interleavings of alerts, silences and failed delivery attempts.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IteratorRandom as _;
 use tiercel_aggregator::ingest::Parser;
 use tiercel_state::{

@@ -3,7 +3,7 @@
 
 use std::time::Instant;
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::seq::IndexedRandom as _;
 use tiercel_detection::search::matcher::Matcher;
 use tiercel_state::{

@@ -285,16 +285,18 @@ fn plain_number(value: &ParameterValue) -> Option<i64> {
 )]
 fn bits(event: &Event, name: &str, expected_table: Option<&'static FlagTable>) -> Option<u64> {
     match parameter_value(event, name)? {
-        ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => {
-            Some(*bits).filter(|_| expected_table.is_none_or(|expected| expected == *table))
-        }
+        ParameterValue::Flags(bits, table) | ParameterValue::Enum(bits, table) => expected_table
+            .is_none_or(|expected| expected == *table)
+            .then_some(*bits),
         ParameterValue::Mode(mode) => {
             let table = crate::event::flags::CHMOD_MODE;
-            Some((*mode).into()).filter(|_| expected_table.is_none_or(|expected| expected == table))
+            expected_table
+                .is_none_or(|expected| expected == table)
+                .then_some((*mode).into())
         }
         ParameterValue::Unsigned(bits)
         | ParameterValue::Hex(bits)
-        | ParameterValue::Octal(bits) => Some(*bits).filter(|_| expected_table.is_none()),
+        | ParameterValue::Octal(bits) => expected_table.is_none().then_some(*bits),
         _ => None,
     }
 }

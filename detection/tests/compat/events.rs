@@ -67,7 +67,7 @@ fn path_parameter(path: &str) -> ParameterValue {
 }
 
 fn fd_parameter(number: i64, kind: FdKind, name: &str) -> ParameterValue {
-    let kind = Some(kind).filter(|_| number >= 0);
+    let kind = (number >= 0).then_some(kind);
     ParameterValue::Fd {
         number,
         kind,
@@ -104,7 +104,7 @@ pub(crate) fn read(data: &[u8]) -> Event {
 fn file(number: i64, name: &str) -> FileDescriptor {
     FileDescriptor {
         number,
-        kind: Some(FdKind::File).filter(|_| number >= 0),
+        kind: (number >= 0).then_some(FdKind::File),
         name: name.into(),
         raw_name: name.into(),
         ..FileDescriptor::default()

@@ -20,13 +20,13 @@ impl Proxies {
         proxy_url: Option<Url>,
     ) -> (ClientBuilder, Self) {
         match proxy_url {
-            _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build())),
+            _ if is_local(server) => (builder.no_proxy(), Self(Matcher::builder().build_lossy())),
             None if is_kubernetes_service(server) || is_excluded(server, &no_proxy_from_env()) => {
-                (builder.no_proxy(), Self(Matcher::builder().build()))
+                (builder.no_proxy(), Self(Matcher::builder().build_lossy()))
             }
             None => (builder, Self(Matcher::from_env())),
             Some(url) => {
-                let matcher = Matcher::builder().all(url.as_str()).build();
+                let matcher = Matcher::builder().all(url.as_str()).build_lossy();
                 (
                     builder.proxy(Proxy::all(url).expect("an HTTP URL has a host")),
                     Self(matcher),
@@ -118,7 +118,7 @@ fn is_excluded(server: &Url, no_proxy: &str) -> bool {
     let matcher = Matcher::builder()
         .all("http://proxy")
         .no(hosts.collect::<Vec<_>>().join(","))
-        .build();
+        .build_lossy();
     server
         .as_str()
         .parse()

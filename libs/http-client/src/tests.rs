@@ -292,7 +292,7 @@ fn serve_tls(
         vec![certificate],
         ring::sign::any_supported_type(&key).unwrap(),
     );
-    let config = ServerConfig::builder_with_provider(Arc::new(ring::default_provider()))
+    let config = ServerConfig::builder_with_provider(tiercel_tls::provider())
         .with_protocol_versions(&[version])
         .unwrap()
         .with_client_cert_verifier(client_verifier)
@@ -422,7 +422,7 @@ async fn picks_up_renewed_client_certificate() {
     trusted_roots
         .add(write_self_signed("renewed.crt", "renewed.key"))
         .unwrap();
-    let provider = Arc::new(ring::default_provider());
+    let provider = tiercel_tls::provider();
     let client_verifier =
         WebPkiClientVerifier::builder_with_provider(trusted_roots.into(), provider)
             .build()

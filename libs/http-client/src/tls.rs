@@ -6,7 +6,7 @@ use std::sync::Arc;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{ResolvesClientCert, WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{
-    CryptoProvider, WebPkiSupportedAlgorithms, ring, verify_tls13_signature_with_raw_key,
+    CryptoProvider, WebPkiSupportedAlgorithms, verify_tls13_signature_with_raw_key,
 };
 use rustls::server::ParsedCertificate;
 use rustls::sign::CertifiedKey;
@@ -44,7 +44,7 @@ impl TlsOptions {
 
 /// Builds the TLS client configuration. CA certificates are required only if `uses_tls` is set.
 pub(crate) fn config(options: &HttpOptions, uses_tls: bool) -> Result<ClientConfig, OptionError> {
-    let provider = Arc::new(ring::default_provider());
+    let provider = tiercel_tls::provider();
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()
         .expect("the ring provider has cipher suites for TLS 1.2 and 1.3");
@@ -316,8 +316,7 @@ mod tests {
     fn checks_pinned_certificate_dates_and_name() {
         let server = rcgen::generate_simple_self_signed(["receiver.example".to_owned()]).unwrap();
         let der = server.cert.der().clone();
-        let verifier =
-            ServerVerifier::new(vec![der.clone()], &Arc::new(ring::default_provider())).unwrap();
+        let verifier = ServerVerifier::new(vec![der.clone()], &tiercel_tls::provider()).unwrap();
         let verify = |name: &'static str, days_since_epoch: u64| {
             let now = UnixTime::since_unix_epoch(std::time::Duration::from_secs(
                 days_since_epoch * 86_400,

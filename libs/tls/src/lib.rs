@@ -50,8 +50,17 @@ use std::sync::Arc;
 
 use rustls::crypto::CryptoProvider;
 
-/// Returns the crypto provider. It is always passed explicitly, so nothing depends on the
-/// process-wide default.
-fn provider() -> Arc<CryptoProvider> {
+/// Returns the crypto provider.
+#[expect(
+    deprecated,
+    reason = "ring has no post-quantum key exchange, but it is our only cryptography library"
+)]
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
+}
+
+/// Makes [`provider`] the process-wide default, for libraries that need one. Does nothing if there
+/// already is a default.
+pub fn install_provider() {
+    drop(Arc::unwrap_or_clone(provider()).install_default());
 }

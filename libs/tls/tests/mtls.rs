@@ -399,7 +399,7 @@ fn plain_rustls_client(files: &TlsFiles) -> rustls::ClientConfig {
             .map(Result::unwrap),
     );
     let certified = read_key_pair(&files.certificate, &files.key).unwrap();
-    rustls::ClientConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
+    rustls::ClientConfig::builder_with_provider(tiercel_tls::provider())
         .with_safe_default_protocol_versions()
         .unwrap()
         .with_root_certificates(roots)
@@ -775,7 +775,7 @@ async fn falco_clients_need_ca_signed_certificate() {
     ] {
         // Set the client certificate directly to bypass client-side validation.
         let key = read_private_key(&path(&format!("{name}.key"))).unwrap();
-        let signer = rustls::crypto::ring::default_provider()
+        let signer = tiercel_tls::provider()
             .key_provider
             .load_private_key(key)
             .unwrap();

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tiercel_proto::envelope::SpoolId;
 use tiercel_tests::harness::{Cluster, Pki};
 use tiercel_tls::{Role, TlsFiles};

@@ -1,7 +1,7 @@
 //! Generates a day of routine work and attacks by replaying the alerts recorded for the scenarios
 //! in `dev/lab/scenarios`.
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rand::rngs::StdRng;
 use tiercel_alert::Timestamp;
 

@@ -14,7 +14,7 @@ use tiercel_proto::response::{Action, Outcome, Record, Target};
 pub(super) fn send(socket: &UnixStream, message: &impl Serialize) -> io::Result<()> {
     helper::send(
         socket,
-        &postcard::to_stdvec(message).map_err(io::Error::other)?,
+        &postcard::to_vec(message).map_err(io::Error::other)?,
     )
 }
 

@@ -43,7 +43,7 @@ pub enum RecordingError {
     Write(#[source] io::Error),
     /// A value could not be encoded as a frame, for example because it is too large.
     #[error("failed to write capture file: frame cannot be encoded")]
-    Encode(#[source] postcard::Error),
+    Encode,
 }
 
 /// The ways a frame can be corrupt.

@@ -76,11 +76,11 @@ impl<W: Write> Writer<W> {
     }
 
     fn write_frame(&mut self, frame: &FramePayload<'_>) -> Result<(), RecordingError> {
-        let payload = postcard::to_stdvec(frame).map_err(RecordingError::Encode)?;
+        let payload = postcard::to_vec(frame).map_err(|_| RecordingError::Encode)?;
         let length = u32::try_from(payload.len())
             .ok()
             .filter(|length| *length <= FRAME_BYTES_MAX);
-        let length = length.ok_or(RecordingError::Encode(postcard::Error::SerializeBufferFull))?;
+        let length = length.ok_or(RecordingError::Encode)?;
 
         let mut header = [0; 8];
         header[..4].copy_from_slice(&length.to_le_bytes());

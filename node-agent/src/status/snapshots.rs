@@ -69,7 +69,7 @@ fn take_snapshots(
     alerts: &Recipient<InternalAlert>,
 ) {
     let mut previous = BTreeMap::new();
-    for sample in 1_u64.. {
+    for sample in 1_u64..=u64::MAX {
         std::thread::sleep(config.interval);
 
         process::refresh();

@@ -205,7 +205,7 @@ fn modified_maps_are_restored() {
     let map = MapData::from_id(calls.1["map_id"].parse().unwrap()).unwrap();
     let mut array = Array::<_, [u8; 24]>::try_from(Map::Array(map)).unwrap();
     for index in 0..array.len() {
-        array.set(index, [0; 24], 0).unwrap();
+        array.set(index, &[0; 24], 0).unwrap();
     }
     let repairs = source.verify_hooks().unwrap();
     assert!(matches!(repairs[..], [Repair::Maps(100..)]), "{repairs:?}");

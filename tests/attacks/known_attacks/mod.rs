@@ -4,8 +4,6 @@
 //! separate network namespaces where every address that an attack connects to is assigned to the
 //! loopback device. Each attack cleans up after itself.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 mod container;
 mod host;
 

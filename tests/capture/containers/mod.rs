@@ -1,12 +1,6 @@
 //! Container tests against real engines. The main check is that even a short-lived container's
 //! first event has container metadata.
 
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "tests print their results and panic on errors"
-)]
-
 mod containerd;
 mod cri;
 pub(crate) mod engine;

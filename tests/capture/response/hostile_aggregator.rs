@@ -30,7 +30,7 @@ impl Aggregator {
     fn accept(listener: TcpListener, pki: &Pki) -> Self {
         let files = pki.issue(Role::Aggregator, "evil").unwrap();
         let chain = CertificateDer::pem_file_iter(&files.certificate).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = tiercel_tls::provider();
         let mut tls = rustls::ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -2,8 +2,6 @@
 //! agent monitors only the processes that its test started, and its responder only acts on
 //! monitored processes.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 mod containers;
 mod hostile_aggregator;
 mod lost_exceptions;
@@ -60,7 +58,7 @@ fn post_with_scope(fleet: &Fleet, scope: &str, path: &str, body: &Value) -> (u16
         .enable_all()
         .build()
         .unwrap();
-    drop(rustls::crypto::ring::default_provider().install_default());
+    tiercel_tls::install_provider();
     let client = reqwest::Client::builder()
         .danger_accept_invalid_certs(true)
         .no_proxy()

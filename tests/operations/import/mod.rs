@@ -1,8 +1,6 @@
 //! Imported configurations are valid and contain no secrets, and every source setting is either
 //! converted or reported.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 use std::fs;
 use std::process::{Command, Output};
 use std::time::Duration;

@@ -2,8 +2,6 @@
 //! expiring certificates, and receivers that reject alerts. All tests use real processes and only
 //! documented commands.
 
-#![expect(clippy::unwrap_used, reason = "tests panic on errors")]
-
 mod certificates;
 mod clocks;
 mod disks;

@@ -136,7 +136,6 @@ impl Suite {
 ///
 /// # Errors
 /// Fails if a suite can't be run or an attack goes undetected.
-#[expect(clippy::print_stdout, reason = "the tables are the command's output")]
 pub fn run(arguments: &AttacksArguments) -> anyhow::Result<()> {
     if let Some(reason) = missing_kernel_support() {
         anyhow::bail!("failed to start the agent: {reason}");

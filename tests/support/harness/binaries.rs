@@ -12,20 +12,15 @@ use anyhow::Context;
 pub fn binary(name: &str) -> anyhow::Result<PathBuf> {
     let current_exe =
         std::env::current_exe().context("failed to read the path of this executable")?;
-    // Tests are in target/PROFILE/deps, and binaries are in target/PROFILE.
-    let mut directories = current_exe.ancestors().skip(1);
-    let profile_directory = directories.find(|directory| !directory.ends_with("deps"));
-    let profile_directory = profile_directory.context("this executable has no parent directory")?;
-
-    let path = std::env::var_os("TIERCEL_BIN_DIR")
-        .map_or(profile_directory.to_owned(), PathBuf::from)
-        .join(name);
-    anyhow::ensure!(
-        path.is_file(),
-        "{} is missing; run `cargo build --workspace` first, or use `make test`",
-        path.display()
-    );
-    Ok(path)
+    // Binaries are in target/PROFILE, and tests are somewhere below it.
+    let directories = match std::env::var_os("TIERCEL_BIN_DIR") {
+        Some(directory) => vec![PathBuf::from(directory)],
+        None => current_exe.ancestors().skip(1).map(PathBuf::from).collect(),
+    };
+    let mut paths = directories.iter().map(|directory| directory.join(name));
+    paths.find(|path| path.is_file()).with_context(|| {
+        format!("{name} is missing; run `cargo build --workspace` first, or use `make test`")
+    })
 }
 
 /// Returns the path to a tool that `dev/setup.sh` installs, or `None` if it's missing.

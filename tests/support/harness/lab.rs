@@ -135,7 +135,6 @@ impl Lab {
 }
 
 impl Drop for Lab {
-    #[expect(clippy::print_stderr, reason = "a destructor cannot return its error")]
     fn drop(&mut self) {
         // If teardown fails, keep the temporary directory so that the lab can be removed manually.
         if let Err(error) = self.run(&["down"]) {

@@ -180,7 +180,7 @@ impl OpenBlock {
             outcome: StoredOutcome::from_outcome(&row.outcome),
             processes: &row.processes,
         };
-        postcard::to_io(&details, &mut self.details).expect("writing to a Vec cannot fail");
+        postcard::to_extend(&details, &mut self.details).expect("writing to a Vec cannot fail");
         self.push_columns(row, alert, message);
     }
 
@@ -264,8 +264,7 @@ impl OpenBlock {
         let mut senders: Vec<_> = self.senders.iter().collect();
         senders.sort_unstable_by_key(|(_, index)| **index);
         let senders: Vec<_> = senders.into_iter().map(|(sender, _)| sender).collect();
-        let usage =
-            postcard::to_stdvec(&(senders, &self.usage)).expect("usage list should serialize");
+        let usage = postcard::to_vec(&(senders, &self.usage)).expect("usage list should serialize");
 
         let bounds = self
             .cursors

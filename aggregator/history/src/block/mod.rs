@@ -177,7 +177,7 @@ impl Block {
             lists,
             columns,
         };
-        let header = postcard::to_stdvec(&header).expect("block header should serialize");
+        let header = postcard::to_vec(&header).expect("block header should serialize");
         let length = u32::try_from(header.len()).expect("header length should fit in a u32");
 
         let bytes = [
@@ -338,7 +338,7 @@ fn encode_cursors(cursors: &[ArchiveCursor]) -> Vec<u8> {
         let last = std::mem::replace(&mut last, next);
         std::array::from_fn(|i| next[i].wrapping_sub(last[i]).cast_signed())
     });
-    postcard::to_stdvec(&deltas.collect::<Vec<[i64; 4]>>()).expect("cursor deltas should serialize")
+    postcard::to_vec(&deltas.collect::<Vec<[i64; 4]>>()).expect("cursor deltas should serialize")
 }
 
 /// An opened [`Location`].

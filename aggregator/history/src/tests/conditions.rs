@@ -10,7 +10,7 @@ use std::time::Duration;
 use prost::Message as _;
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Map, Value, json};
 use tiercel_alert::{Alert, Fingerprint, Priority, ProcessSummary, Timestamp};
 use tiercel_detection::FieldMap;

@@ -14,7 +14,7 @@ use std::{env, fs};
 
 use prost::Message as _;
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Timestamp};
 use tiercel_detection::search::{SearchCondition, quote};
 use tiercel_proto::{AlertId, Generation, Lane, Sequence, SpoolId, v1};

@@ -93,7 +93,7 @@ pub enum LinkError {
 impl ActionLink {
     /// Signs the link and returns a URL-safe token.
     pub fn sign(&self, key: &LinkKey) -> String {
-        let mut token = postcard::to_stdvec(&(FORMAT, self))
+        let mut token = postcard::to_vec(&(FORMAT, self))
             .expect("serializing integers and strings cannot fail");
         let signature = hmac::sign(&hmac::Key::new(hmac::HMAC_SHA256, &key.0), &token);
         token.extend(signature.as_ref());

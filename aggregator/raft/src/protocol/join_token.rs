@@ -56,7 +56,7 @@ impl fmt::Debug for JoinToken {
 
 impl fmt::Display for JoinToken {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let bytes = postcard::to_stdvec(&(FORMAT, self)).map_err(|_| fmt::Error)?;
+        let bytes = postcard::to_vec(&(FORMAT, self)).map_err(|_| fmt::Error)?;
         write!(formatter, "{PREFIX}{}", URL_SAFE_NO_PAD.encode(bytes))
     }
 }

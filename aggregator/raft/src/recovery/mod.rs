@@ -160,10 +160,6 @@ pub enum RestoreError {
 /// Creates a new single-member cluster from a backup. Notifications that were pending in the backup
 /// are dead-lettered, because the old cluster probably delivered most of them after the backup was
 /// taken. `file` is for error messages.
-#[expect(
-    clippy::result_large_err,
-    reason = "returned at most once, just before the process exits"
-)]
 pub fn restore(
     options: &RestoreOptions,
     mode: RestoreMode,
@@ -382,10 +378,6 @@ fn with_usable_addresses(member: &Member, previous: &Membership) -> Option<Membe
 
 /// Writes `contents` as the first snapshot of a new single-member cluster and resets the log.
 /// `action` is the command name for the audit log.
-#[expect(
-    clippy::result_large_err,
-    reason = "returned at most once, just before the process exits"
-)]
 fn create_cluster(
     options: &RestoreOptions,
     snapshots: &SnapshotDir,

@@ -199,10 +199,6 @@ impl StateMachine {
         self.shared.clone()
     }
 
-    #[expect(
-        clippy::result_large_err,
-        reason = "openraft defines the error type, and the error is fatal"
-    )]
     /// Applies one log entry to the state.
     fn apply_one(&self, entry: Entry) -> Result<EntryOutput, StorageError> {
         let command = match &entry.payload {

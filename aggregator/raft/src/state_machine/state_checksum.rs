@@ -200,10 +200,8 @@ mod tests {
             policy,
             batches,
         }));
-        let (original_checksum, bytes) = (
-            checksum(&state).unwrap(),
-            postcard::to_stdvec(&state).unwrap(),
-        );
+        let (original_checksum, bytes) =
+            (checksum(&state).unwrap(), postcard::to_vec(&state).unwrap());
 
         // Postcard has no tags, so every flipped bit changes a value, and must change the checksum.
         let mut decodable_flips = 0;

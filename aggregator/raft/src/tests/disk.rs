@@ -4,6 +4,7 @@ use std::io;
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use rand::Rng;
+use redb::BackendError;
 use tiercel_interpose::Disk as Medium;
 
 /// The backing disk for one log. Clones share the same storage.
@@ -61,27 +62,27 @@ fn to_usize(number: u64) -> usize {
 }
 
 impl redb::StorageBackend for Disk {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         Ok(self.lock().medium.bytes().len() as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let offset = to_usize(offset);
         let state = self.lock();
         let bytes = state.medium.bytes().get(offset..offset + out.len());
-        out.copy_from_slice(bytes.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(bytes.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, length: u64) -> io::Result<()> {
-        self.perform(|medium| medium.resize(to_usize(length)))
+    fn set_len(&self, length: u64) -> Result<(), BackendError> {
+        Ok(self.perform(|medium| medium.resize(to_usize(length)))?)
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.perform(|medium| medium.write(to_usize(offset), data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.perform(|medium| medium.write(to_usize(offset), data))?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
-        self.perform(Medium::sync)
+    fn sync_data(&self) -> Result<(), BackendError> {
+        Ok(self.perform(Medium::sync)?)
     }
 }

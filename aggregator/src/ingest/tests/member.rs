@@ -141,7 +141,7 @@ impl Member {
         };
 
         let [(input_listener, input_address), (api_listener, api_address)] = [listen(), listen()];
-        drop(rustls::crypto::ring::default_provider().install_default());
+        tiercel_tls::install_provider();
         let mut member = Self {
             cluster,
             notifications: Vec::new(),

@@ -174,9 +174,7 @@ fn types<'a>(view: EventView<'a>, argument: &Argument) -> Option<Value<'a>> {
 
     let kinds = details.fd_kinds.iter().map(|kind| Value::text(kind.name()));
     match argument {
-        Argument::None => {
-            Some(Value::List(kinds.collect())).filter(|_| !details.fd_kinds.is_empty())
-        }
+        Argument::None => (!details.fd_kinds.is_empty()).then(|| Value::List(kinds.collect())),
         Argument::Index(fd) => {
             let (kind, _) = details.stdio.get(usize::try_from(*fd).ok()?)?.as_ref()?;
             Some(Value::List(vec![Value::text(kind.name())]))

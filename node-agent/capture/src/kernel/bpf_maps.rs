@@ -77,7 +77,7 @@ impl BpfMaps {
                 .is_none_or(|stored| stored.0 != row)
             {
                 self.calls
-                    .set(index, MapValue(row), 0)
+                    .set(index, &MapValue(row), 0)
                     .map_err(map_error("calls"))?;
                 changed += 1;
             }
@@ -98,7 +98,7 @@ impl BpfMaps {
     pub(super) fn add_to_scope(&mut self, processes: &BTreeSet<u32>) -> Result<(), BpfMapError> {
         processes
             .iter()
-            .try_for_each(|pid| self.scope_tree.insert(pid, 1, 0))
+            .try_for_each(|pid| self.scope_tree.insert(pid, &1, 0))
             .map_err(map_error("scope_tree"))
     }
 
@@ -176,7 +176,7 @@ fn write_numbers(
     let stored = read_array(map)?;
     for (index, number) in (0_u32..).zip(numbers) {
         if stored.get(index as usize) != Some(&number) {
-            map.set(index, number, 0)?;
+            map.set(index, &number, 0)?;
             changed += 1;
         }
     }

@@ -66,12 +66,12 @@ impl FilterMaps {
 
         for (index, trigrams) in (first_trigrams..).zip(filters.trigram_tables()) {
             self.trigrams
-                .set(index, MapValue(**trigrams), 0)
+                .set(index, &MapValue(**trigrams), 0)
                 .map_err(map_error("path_trigrams"))?;
         }
         for (index, filter) in (first_filter..).zip(filters.filters(index_to_u16(first_trigrams))) {
             self.filters
-                .set(index, MapValue(filter), 0)
+                .set(index, &MapValue(filter), 0)
                 .map_err(map_error("value_filters"))?;
         }
         Ok(index_to_u16(first_filter))
@@ -91,7 +91,7 @@ impl FilterMaps {
                 .map_err(map_error("path_trigrams"))?;
             if stored.0 != **trigrams {
                 self.trigrams
-                    .set(index, MapValue(**trigrams), 0)
+                    .set(index, &MapValue(**trigrams), 0)
                     .map_err(map_error("path_trigrams"))?;
                 restored += 1;
             }
@@ -104,7 +104,7 @@ impl FilterMaps {
                 .map_err(map_error("value_filters"))?;
             if stored.0 != filter {
                 self.filters
-                    .set(index, MapValue(filter), 0)
+                    .set(index, &MapValue(filter), 0)
                     .map_err(map_error("value_filters"))?;
                 restored += 1;
             }
@@ -114,7 +114,7 @@ impl FilterMaps {
         for identity in &self.files {
             if self.named_files.get(&file_key(*identity), 0).is_err() {
                 self.named_files
-                    .insert(file_key(*identity), 1, 0)
+                    .insert(&file_key(*identity), &1, 0)
                     .map_err(map_error("named_files"))?;
                 restored += 1;
             }
@@ -143,7 +143,7 @@ impl FilterMaps {
 
     fn write_inode_buckets(&mut self) -> Result<(), BpfMapError> {
         self.named_inodes
-            .set(0, self.inode_buckets(), 0)
+            .set(0, &self.inode_buckets(), 0)
             .map_err(map_error("named_inodes"))
     }
 
@@ -181,13 +181,13 @@ impl FilterMaps {
 
         processes
             .iter()
-            .try_for_each(|pid| self.container_processes.insert(pid, 1, 0))
+            .try_for_each(|pid| self.container_processes.insert(pid, &1, 0))
             .map_err(map_error("joined_host"))?;
 
         // Signal to the BPF programs that the map is nonempty and complete.
         let (is_nonempty, is_incomplete) = (1, 0);
         self.container_processes_state
-            .set(0, [is_nonempty, is_incomplete], 0)
+            .set(0, &[is_nonempty, is_incomplete], 0)
             .map_err(map_error("joined_host_states"))
     }
 
@@ -231,7 +231,7 @@ impl FilterMaps {
 
     fn add_files(&mut self, resolved: &BTreeSet<(u64, u64)>) -> Result<(), BpfMapError> {
         let mut new = resolved.difference(&self.files);
-        new.try_for_each(|identity| self.named_files.insert(file_key(*identity), 1, 0))
+        new.try_for_each(|identity| self.named_files.insert(&file_key(*identity), &1, 0))
             .map_err(map_error("named_files"))
     }
 }

@@ -47,7 +47,7 @@ impl Isolation {
                 ),
                 IpAddr::V6(ipv6) => Key::new(prefix_bits, ipv6.octets()),
             };
-            allowed.insert(&key, 1, 0)?;
+            allowed.insert(&key, &1, 0)?;
         }
 
         for (name, _) in PROGRAMS {

@@ -35,7 +35,7 @@ impl ReadMode {
 
 impl<'a> Loader<'a> {
     pub(super) fn new(mut aya: EbpfLoader<'a>, btf: &'a Btf, read_mode: ReadMode) -> Self {
-        aya.btf(Some(btf));
+        aya.btf(btf);
         Self {
             aya,
             btf,

@@ -213,7 +213,6 @@ impl KernelSource {
         read_mode: ReadMode,
         open_perf_events: &OpenPerfEvents<'_>,
     ) -> Result<Self, OpenError> {
-        let aya = loader_without_btf();
         let btf = kernel_support::read_btf()?;
 
         // Only the direct-read variant has standby programs, so only it needs to know which hooks
@@ -227,7 +226,7 @@ impl KernelSource {
         };
 
         let constants = Constants::new(options, scope_cgroup, preemptible);
-        let mut loader = Loader::new(constants.apply_to(aya), &btf, read_mode);
+        let mut loader = Loader::new(constants.apply_to(EbpfLoader::new()), &btf, read_mode);
         let locked_memory_hint =
             kernel_support::locked_memory_hint(&btf, constants.ring_bytes_total());
         let mut object =
@@ -565,14 +564,6 @@ impl Constants {
         }
         loader
     }
-}
-
-/// Returns a loader without aya's private copy of the BTF, which takes about 25 MB. Call this
-/// before parsing our own copy.
-fn loader_without_btf<'a>() -> EbpfLoader<'a> {
-    let mut loader = EbpfLoader::new();
-    loader.btf(None);
-    loader
 }
 
 /// Loads the main BPF object, `SENSOR`, and freezes the maps that the agent doesn't write to.

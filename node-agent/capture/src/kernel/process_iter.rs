@@ -72,9 +72,10 @@ impl ProcessIter {
             .into_file()?
             .read_to_end(&mut records)?;
 
+        let (records, _) = records.as_chunks::<{ size_of::<RunningProcess>() }>();
         Ok(records
-            .chunks_exact(size_of::<RunningProcess>())
-            .filter_map(RunningProcess::read)
+            .iter()
+            .filter_map(|record| RunningProcess::read(record))
             .collect())
     }
 }

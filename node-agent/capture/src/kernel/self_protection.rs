@@ -298,7 +298,7 @@ impl SelfProtection {
         }
         for &(kind, id) in current.difference(&stored) {
             self.own_objects
-                .insert(MapValue(OwnObject { kind, id }), 1, 0)?;
+                .insert(&MapValue(OwnObject { kind, id }), &1, 0)?;
         }
 
         let restored = stored.symmetric_difference(&self.expected_objects).count();

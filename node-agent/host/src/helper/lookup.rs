@@ -21,7 +21,7 @@ pub trait AnyLookup: Sync {
     ///
     /// # Errors
     /// Fails if the request has the wrong type.
-    fn handle(&self, request: &[u8]) -> postcard::Result<Vec<u8>>;
+    fn handle(&self, request: &[u8]) -> anyhow::Result<Vec<u8>>;
 }
 
 impl<Req: DeserializeOwned, Resp: Serialize> AnyLookup for Lookup<Req, Resp> {
@@ -29,9 +29,9 @@ impl<Req: DeserializeOwned, Resp: Serialize> AnyLookup for Lookup<Req, Resp> {
         self.name
     }
 
-    fn handle(&self, request: &[u8]) -> postcard::Result<Vec<u8>> {
+    fn handle(&self, request: &[u8]) -> anyhow::Result<Vec<u8>> {
         let started = Instant::now();
         let response = (self.run)(postcard::from_bytes(request)?);
-        postcard::to_stdvec(&(response, started.elapsed()))
+        Ok(postcard::to_vec(&(response, started.elapsed()))?)
     }
 }

@@ -142,7 +142,7 @@ pub(super) fn serve_lookups(socket: &UnixStream, lookups: &[&dyn AnyLookup]) -> 
 /// The supervisor's main loop. Sends its PID, then spawns a worker for each request. A request is a
 /// single role byte, with the worker's socket attached as ancillary data.
 fn supervise(socket: &UnixStream) -> anyhow::Result<()> {
-    send(socket, &postcard::to_stdvec(&own_host_pid())?)?;
+    send(socket, &postcard::to_vec(&own_host_pid())?)?;
 
     loop {
         let mut role = [0];

@@ -127,7 +127,7 @@ impl Worker {
         Req: Serialize,
         Resp: DeserializeOwned,
     {
-        let message = postcard::to_stdvec(&(lookup.name, request)).map_err(io::Error::other)?;
+        let message = postcard::to_vec(&(lookup.name, request)).map_err(io::Error::other)?;
         send(&self.0, &message)?;
 
         self.0.set_read_timeout(Some(timeout))?;

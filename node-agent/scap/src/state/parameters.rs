@@ -237,9 +237,11 @@ fn decode_fd_list(bytes: &[u8]) -> Vec<(i64, u16)> {
     let Some((count, rest)) = bytes.split_first_chunk() else {
         return Vec::new();
     };
-    rest.chunks_exact(size_of::<i64>() + size_of::<u16>())
+    let (entries, _) = rest.as_chunks::<{ size_of::<i64>() + size_of::<u16>() }>();
+    entries
+        .iter()
         .take(usize::from(u16::from_le_bytes(*count)))
-        .filter_map(decode_fd_entry)
+        .filter_map(|entry| decode_fd_entry(entry))
         .collect()
 }
 

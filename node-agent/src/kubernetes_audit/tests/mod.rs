@@ -66,7 +66,7 @@ impl Recorder {
     }
 
     fn webhook(&self, token_file: Option<&Path>) -> Webhook {
-        drop(rustls::crypto::ring::default_provider().install_default());
+        tiercel_tls::install_provider();
         let config = WebhookConfig {
             listen: "127.0.0.1:0".parse().unwrap(),
             path: "/k8s-audit".to_owned(),

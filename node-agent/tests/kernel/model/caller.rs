@@ -5,7 +5,7 @@ use std::thread;
 
 use rand::rngs::StdRng;
 use rand::seq::IndexedRandom as _;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 
 use super::{Truth, mark};
 use crate::syscall_interfaces::{Argument, Compat, Interface as _, Native, Ring, Step};

@@ -5,7 +5,7 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 use libc::{O_APPEND, O_CREAT, O_DIRECTORY, O_PATH, O_RDONLY, O_RDWR, O_TRUNC, O_WRONLY};
 use nix::sys::wait::{WaitStatus, waitpid};
 use nix::unistd::Pid;
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustix::fs::{OFlags, Stat, fcntl_getfl, fstat};
 
 use super::Truth;

@@ -18,7 +18,7 @@ use std::os::unix::process::CommandExt as _;
 use std::path::Path;
 
 use nix::sched::{CloneFlags, unshare};
-use rand::Rng as _;
+use rand::RngExt as _;
 use serde::{Deserialize, Serialize};
 use tiercel_agent_capture::kernel_event::{KernelEvent, KernelEventData};
 use tiercel_agent_capture::{KernelOptions, KernelSource, Source as _};

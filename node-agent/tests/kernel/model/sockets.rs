@@ -4,7 +4,7 @@
 use std::net::{Ipv4Addr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::os::fd::{AsRawFd as _, FromRawFd as _, OwnedFd};
 
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustix::net::{AddressFamily, SocketType, getpeername, getsockname, socket};
 
 use super::Truth;

@@ -9,7 +9,7 @@ use std::os::unix::fs::{chroot, symlink};
 use std::path::Path;
 
 use nix::mount::{MntFlags, MsFlags, mount, umount2};
-use rand::Rng as _;
+use rand::RngExt as _;
 use rustix::fs::{AtFlags, FileType, Mode, Stat, mknodat, readlinkat, statat};
 
 use super::caller::Caller;

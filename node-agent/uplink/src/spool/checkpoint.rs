@@ -137,7 +137,7 @@ impl CheckpointFile {
         checkpoint: &Checkpoint,
         durability: Durability,
     ) -> io::Result<()> {
-        let mut body = postcard::to_stdvec(checkpoint).map_err(io::Error::other)?;
+        let mut body = postcard::to_vec(checkpoint).map_err(io::Error::other)?;
         let result = write_atomically(&self.path, &encode(&body), durability);
 
         let Some(reserve) = &self.reserve else {

@@ -12,7 +12,7 @@ mod runner;
 mod text;
 
 use rand::rngs::StdRng;
-use rand::{Rng as _, SeedableRng as _};
+use rand::{RngExt as _, SeedableRng as _};
 use tiercel_detection::field::FieldId;
 
 pub use runner::run;

@@ -1,7 +1,5 @@
 //! Runs a check on generated inputs, and minimizes the first input that fails.
 
-#![expect(clippy::print_stderr, reason = "reports the results of a test")]
-
 use std::fmt::Debug;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::mpsc::{RecvTimeoutError, sync_channel};

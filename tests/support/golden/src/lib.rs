@@ -57,7 +57,6 @@ pub fn check(name: &str, output: Output, write: impl FnOnce(&Path), verify: impl
     }
 }
 
-#[expect(clippy::print_stderr, reason = "shows which sample a test failed on")]
 fn verify_copy(sample: &Path, verify: impl Fn(&Path)) {
     eprintln!("reading {}; if this fails, {HINT}", sample.display());
     let copy = tempfile::tempdir().expect("failed to create a temporary directory");

@@ -208,7 +208,6 @@ impl AttackTest {
 
 /// Prints a script's stderr, to help diagnose missing alerts.
 pub fn print_stderr(output: &Output) {
-    #[expect(clippy::print_stderr, reason = "diagnostics for the test log")]
     {
         eprintln!("{}", String::from_utf8_lossy(&output.stderr));
     }

@@ -1,7 +1,7 @@
 //! Models what a file contains after a power cut.
 
-use rand::Rng;
 use rand::seq::SliceRandom as _;
+use rand::{Rng, RngExt as _};
 
 /// A disk's atomic write size. Larger writes can be torn.
 const SECTOR_BYTES: usize = 512;

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fs, io};
 
 use libc::{c_char, c_int, c_uint, c_void, off64_t, size_t, ssize_t};
-use rand::Rng;
+use rand::{Rng, RngExt as _};
 
 use crate::disk::Disk;
 

@@ -142,10 +142,10 @@ impl TokenSource {
     pub(super) async fn get(&self) -> anyhow::Result<String> {
         let mut cached = self.cached.lock().await;
         if let Some(token) = cached.as_ref().filter(|token| token.is_valid()) {
-            return Ok(token.access_token.clone());
+            return Ok(token.access_token().to_owned());
         }
         let token = self.load().await.context("failed to get an access token")?;
-        Ok(cached.insert(token).access_token.clone())
+        Ok(cached.insert(token).access_token().to_owned())
     }
 
     /// Requests an access token using the credentials file, or from the metadata server if there is
@@ -175,7 +175,7 @@ impl TokenSource {
             },
         };
 
-        credential?.token.context("no token in response")
+        credential?.token().cloned().context("no token in response")
     }
 }
 
@@ -193,7 +193,7 @@ impl CredentialsFile {
         // Sign an empty message to catch an invalid private key early.
         if let Self::ServiceAccount { account, .. } = &file {
             let signature =
-                Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), b"");
+                Ring::default().rsa_pkcs1v15_sha256_sign(account.private_key().as_bytes(), b"");
             signature.with_context(|| name.to_string())?;
         }
         Ok(file)

@@ -181,19 +181,16 @@ impl IdTokenSource {
         file.remove("service_account_impersonation_url");
 
         let provider = reqsign_google::StaticCredentialProvider::new(Value::from(file).to_string());
-        Ok(environment
-            .load(provider)
-            .await?
-            .token
-            .context("no access token in response")?
-            .access_token)
+        let credential = environment.load(provider).await?;
+        let token = credential.token().context("no access token in response")?;
+        Ok(token.access_token().to_owned())
     }
 
     /// Returns the signed JWT that a service account exchanges for an ID token (RFC 7523).
     fn assertion(&self, account: &ServiceAccount, token_uri: &str) -> anyhow::Result<String> {
         let now = UnixMillis::from(SystemTime::now()).0 / 1000;
         let claims = json!({
-            "iss": account.client_email,
+            "iss": account.client_email(),
             "aud": token_uri,
             "target_audience": self.audience,
             "iat": now,
@@ -205,7 +202,7 @@ impl IdTokenSource {
             .map(|part| URL_SAFE_NO_PAD.encode(part.to_string()))
             .join(".");
         let signature = Ring::default()
-            .rsa_pkcs1v15_sha256_sign(account.private_key.as_bytes(), signing_input.as_bytes())?;
+            .rsa_pkcs1v15_sha256_sign(account.private_key().as_bytes(), signing_input.as_bytes())?;
         Ok(format!(
             "{signing_input}.{}",
             URL_SAFE_NO_PAD.encode(signature)

@@ -105,8 +105,8 @@ pub(super) async fn version(socket: &Path) -> anyhow::Result<Runtime> {
 }
 
 fn client(socket: &Path) -> anyhow::Result<Client> {
-    // reqwest needs a process-wide TLS provider. This is a no-op if one is already installed.
-    drop(rustls::crypto::ring::default_provider().install_default());
+    // reqwest needs a process-wide TLS provider.
+    tiercel_tls::install_provider();
     Client::builder()
         .unix_socket(socket)
         .timeout(REQUEST_TIMEOUT)

@@ -31,7 +31,7 @@ fn process_to_kill() {
     .unwrap();
     let first: u64 = env::var("FIRST").unwrap().parse().unwrap();
     let mut output = std::io::stdout();
-    for number in first.. {
+    for number in first..=u64::MAX {
         // Cycle through the three lanes.
         let priority = [Priority::Critical, Priority::Error, Priority::Notice]
             [usize::try_from(number % 3).unwrap()];
