@@ -124,7 +124,7 @@ fn process_names_fit_in_15_bytes() {
 }
 
 /// Syscall rules that no attack suite triggers.
-const RULES_WITHOUT_A_STEP: [&str; 7] = [
+const RULES_WITHOUT_A_STEP: [&str; 10] = [
     // These rules have their own tests in this file.
     PRIVILEGED_CONTAINER,
     PATH_CHANGED,
@@ -132,7 +132,10 @@ const RULES_WITHOUT_A_STEP: [&str; 7] = [
     "Agent restarted from another session after an alert",
     // This rule needs Kubernetes, so its test is in dev/kubernetes/incidents.sh.
     "Interactive shell in a pod",
-    // This rule needs Docker, so its test is in tests/capture/containers.
+    // These rules need Docker, so their tests are in tests/capture/containers.
+    "Container escaped to its node",
+    "Node credentials read from a container",
+    "Node persistence changed from a container",
     "Container started with a sensitive host mount",
     // This rule needs a module for the running kernel: see dev/kernels/guest/scenarios/smoke.sh.
     "Kernel module loaded by unexpected program",

@@ -199,24 +199,23 @@ fn first_event_of_a_docker_container_has_metadata() {
     );
 }
 
-#[test]
-fn builtin_rules_report_sensitive_host_mount() {
-    const TEST: &str = "host-path";
-    const RULE: &str = "Container started with a sensitive host mount";
+/// Starts Docker, and an agent with the built-in rules. Returns `None` if the test was skipped.
+fn start_with_builtin_rules(test: &str) -> Option<(Scratch, Engine, Agent)> {
+    let skipped = |reason: &str| {
+        skip(test, reason);
+        None
+    };
     if let Some(reason) = missing_kernel_support() {
-        return skip(TEST, &reason);
+        return skipped(&reason);
     }
     if !Path::new(&system_program("dockerd")).exists() {
-        return skip(TEST, "dockerd is not installed");
+        return skipped("dockerd is not installed");
     }
 
-    let scratch = Scratch::new(TEST).unwrap();
+    let scratch = Scratch::new(test).unwrap();
     let engine = Engine::docker(&scratch).unwrap();
     if let Err(reason) = engine.prepare(&image::build_layer(&scratch)) {
-        return skip(
-            TEST,
-            &format!("Docker cannot run a container here: {reason}"),
-        );
+        return skipped(&format!("Docker cannot run a container here: {reason}"));
     }
     let setup = AgentSetup {
         rules: vec![builtin_rules_dir()],
@@ -228,6 +227,74 @@ fn builtin_rules_report_sensitive_host_mount() {
         config["containers"]["metadata_timeout"] = "10s".into();
     })
     .unwrap();
+    Some((scratch, engine, agent))
+}
+
+/// The containers write only to the test's own directory.
+#[test]
+fn builtin_rules_report_access_to_the_node() {
+    let Some((scratch, engine, agent)) = start_with_builtin_rules("node-access") else {
+        return;
+    };
+    let (pid, root) = (id(), scratch.path().display());
+    let secret = format!("{root}/pod/volumes/kubernetes.io~secret/tls/..2026_03_01/key");
+    let keys = ["a", "b"].map(|user| format!("{root}/{user}/.ssh/authorized_keys"));
+    for path in keys.iter().chain([&secret]).map(Path::new) {
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(path, "").unwrap();
+    }
+
+    let escaped = "Container escaped to its node";
+    let changed = "Node persistence changed from a container";
+    let read = "Node credentials read from a container";
+    for (script, rule, node_path) in [
+        (
+            format!("busybox nsenter -t {pid} -m /bin/true"),
+            escaped,
+            None,
+        ),
+        ("busybox chroot /node /bin/true".to_owned(), escaped, None),
+        (
+            format!("cd /proc/{pid}/root; : >.{}", keys[0]),
+            changed,
+            Some(&*keys[0]),
+        ),
+        (
+            ": >/data/b/.ssh/authorized_keys".to_owned(),
+            changed,
+            Some(&*keys[1]),
+        ),
+        (
+            "busybox cat /data/pod/volumes/*/*/..2*/key".to_owned(),
+            read,
+            Some(&*secret),
+        ),
+    ] {
+        let command = format!(
+            "run --rm --network=none --pid=host --cap-add=SYS_ADMIN --cap-add=SYS_PTRACE \
+             --security-opt=apparmor=unconfined --volume=/:/node:ro --volume={root}:/data {} /bin/sh -ec",
+            image::IMAGE
+        );
+        let earlier_count = agent.alerts().len();
+        engine
+            .run(&Vec::from_iter(command.split(' ').chain([&*script])))
+            .unwrap();
+
+        let alert = wait_for(&script, ALERTS_TIMEOUT, || {
+            let mut alerts = agent.alerts().into_iter().skip(earlier_count);
+            alerts.find(|alert| alert["rule"] == rule)
+        });
+        let fields = &alert.unwrap()["output_fields"];
+        assert_eq!(fields["fs.node_path"].as_str(), node_path, "{script}");
+    }
+}
+
+#[test]
+fn builtin_rules_report_sensitive_host_mount() {
+    const RULE: &str = "Container started with a sensitive host mount";
+    let Some((_scratch, engine, agent)) = start_with_builtin_rules("host-path") else {
+        return;
+    };
 
     // The harmless container runs first, so a false positive would precede the expected alert.
     for path in ["/usr/share", "/etc"] {
