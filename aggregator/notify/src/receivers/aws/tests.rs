@@ -853,7 +853,7 @@ async fn uses_only_first_configured_credential_source() {
         [credentials_file=DIR/missing]
           failed to load AWS credentials: failed to read DIR/missing: No such file or directory (os error 2)
         [credentials_file=DIR/broken]
-          failed to load AWS credentials: DIR/broken: failed to parse AWS shared configuration
+          failed to load AWS credentials: DIR/broken: invalid AWS shared configuration on line 1: invalid section header
         [credentials_file=DIR/keys role_arn=ROLE AWS_ENDPOINT_URL_STS=http://127.0.0.1:1]
           failed to assume role arn:aws:iam::123456789012:role/alerts: failed to send request to http://127.0.0.1:1: Connection refused (os error 111)
     "#]].assert_eq(&results);
