@@ -99,19 +99,20 @@ fn fields() -> Vec<FieldRef> {
         FieldFlags::CONDITION_ONLY,
         FieldFlags::OUTPUT_ONLY,
     ];
-    // `FieldMap` fills these in from other fields, so the oracle would see a different alert.
-    let defaulted = [FieldId::ProcRealName, FieldId::ProcProgram];
+    // The oracle would see a different alert: `FieldMap` fills in the first two from other fields,
+    // and a search also finds ancestors in the alert's process list.
+    let derived = [
+        FieldId::ProcRealName,
+        FieldId::ProcProgram,
+        FieldId::ProcAname,
+    ];
     let is_usable = |id: &FieldId| {
         let field = id.field();
         field.argument != ArgumentRule::Required
-            && !defaulted.contains(id)
+            && !derived.contains(id)
             && !unusable.iter().any(|flag| field.flags.has(*flag))
     };
-    // A third of the fields is enough, because there are several of each type.
-    let plain = FieldId::all()
-        .filter(is_usable)
-        .step_by(3)
-        .map(FieldRef::plain);
+    let plain = FieldId::all().filter(is_usable).map(FieldRef::plain);
     plain
         .chain(FIELDS_WITH_ARGUMENT.map(|name| FieldRef::parse(name).unwrap()))
         .collect()
