@@ -3,10 +3,13 @@
 source "$(dirname "$0")/../hosts.sh"
 
 arrives() { wait_until 30 has_received "$@" || fail "$1 did not receive: $2"; }
+reaches_all_members() { [ "$(on "$1" tiercelctl receiver test log | grep -c 'delivered a test')" = 3 ]; }
 
 create_cluster 3
 blocked=$(leader 1)
 follower=$((blocked % 3 + 1))
+# A member skips a new peer until its next probe, which is up to five seconds away.
+expect reaches_all_members $follower
 for number in 1 2 3; do
   on $number sh -c 'echo http://10.0.0.254/filed >/etc/tiercel/secrets/url; chmod 640 /etc/tiercel/secrets/url'
 done
@@ -40,7 +43,7 @@ expect doctor_reports "10.0.0.$blocked cannot reach \`chat\`" $follower
 step 'a test reports each member'
 refute on $follower tiercelctl receiver test chat >test.txt 2>&1
 grep -F "10.0.0.$blocked failed to deliver" test.txt
-[ "$(grep -c 'delivered a test' test.txt)" = 2 ] || fail 'a follower was not tested'
+[ "$(grep -c 'delivered a test' test.txt)" = 2 ] || fail "a follower was not tested: $(<test.txt)"
 
 step 'an outage for all members causes no election and no duplicate'
 for number in 1 2 3; do on $number ip route add prohibit 10.0.0.254; done
