@@ -22,8 +22,9 @@ use rustc_hash::FxHashMap;
 use tiercel_agent_capture::Scope;
 use tiercel_agent_capture::kernel_event::{EntryPoint, Fork, KernelEvent, KernelEventData};
 use tiercel_agent_host::helper;
-use tiercel_agent_host::host_files::MOUNT_NAMESPACE;
-use tiercel_agent_host::host_files::{INITIAL_PID_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE};
+use tiercel_agent_host::host_files::{
+    INITIAL_PID_NAMESPACE, MOUNT_NAMESPACE, NET_NAMESPACE, PID_NAMESPACE,
+};
 use tiercel_alert::{Text, Timestamp};
 use tiercel_detection::event::{
     Container, DnsMessage, Event, EventContext, EventKind, HostState, KindSet, PathAlias, Process,
