@@ -22,19 +22,20 @@
 
 - list: node_persistence_paths
   items: [
-    account_files, cron_paths, global_shell_startup_files, unit_directories,
-    /etc/kubernetes/manifests, /etc/ld.so.preload, /etc/pam.d, /etc/ssh, /etc/sudoers.d
+    account_files, binary_directories, cron_paths, global_shell_startup_files, library_directories, unit_directories,
+    /boot, /etc/kubernetes/manifests, /etc/ld.so.preload, /etc/pam.d, /etc/ssh, /etc/sudoers.d
     ]
 
 - rule: Node persistence changed from a container
   desc: >
-    A container changed one of the node's scheduled jobs, services, static pods, accounts or SSH keys. The change runs
-    outside the container, and outlives it.
+    A container changed one of the node's scheduled jobs, services, static pods, programs, startup files, accounts or SSH
+    keys. The change runs outside the container, and outlives it.
     False positives: node configuration agents missing from infrastructure_images.
     What to do: undo the change on the node, since deleting the container doesn't. Treat the node as compromised.
   condition: >
     file_written_or_replaced and in_container
-    and (fs.node_path pmatch (node_persistence_paths) or fs.node_path contains /.ssh/authorized_keys)
+    and (fs.node_path pmatch (node_persistence_paths) or fs.node_path contains /.ssh/authorized_keys
+         or (fs.node_path pmatch (/root, /home) and basename(fs.node_path) in (user_shell_startup_files)))
     and not is_infrastructure
   output: Node persistence changed from a container | node_path=%fs.node_path file=%fs.path.written syscall=%evt.type user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: CRITICAL
@@ -43,6 +44,8 @@
     fires:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /data/job, fs.node_path: /etc/cron.d/job, container.id: 0123456789ab}
       - {evt.type: rename, fs.path.written: /data/authorized_keys, fs.node_path: /root/.ssh/authorized_keys, container.id: 0123456789ab}
+      - {evt.type: rename, fs.path.written: /data/ls, fs.node_path: /usr/bin/ls, container.id: 0123456789ab}
+      - {evt.type: rename, fs.path.written: /data/.bashrc, fs.node_path: /home/ann/.bashrc, container.id: 0123456789ab}
     quiet:
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/job, container.id: 0123456789ab}
       - {evt.type: openat, evt.is_open_write: true, fd.typechar: f, fs.path.written: /etc/cron.d/job, fs.node_path: /srv/jobs/job, container.id: 0123456789ab}
@@ -60,7 +63,7 @@
     A container read the kubelet's credentials, or the tokens and Secrets of other pods on its node.
     False positives: backup and storage agents missing from infrastructure_images.
     What to do: rotate what was read, and search the Kubernetes audit log for its use.
-  condition: file_opened_for_reading and in_container and node_credentials_opened and not is_container_runtime and not is_infrastructure
+  condition: file_opened_for_reading and in_container and node_credentials_opened and not is_infrastructure
   output: Node credentials read from a container | node_path=%fs.node_path file=%fd.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2] ggparent=%proc.aname[3] gggparent=%proc.aname[4]
   priority: WARNING
   tags: [container, k8s, filesystem, mitre_credential_access, T1552.001, T1528]

@@ -292,14 +292,14 @@
   within: 1h
   by: [ka.user.pod.uid]
   steps:
-    - {condition: ka.user.pod.uid exists and not ka.client.net in (cluster_networks) and ka.client.net exists, count: 2}
+    - {condition: ka.user.pod.uid exists and not ka.client.net in (cluster_networks) and ka.client.net exists, count: 1}
   output: Pod's token used outside the cluster | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
   priority: NOTICE
   source: k8s_audit
   tags: [k8s, mitre_lateral_movement, T1550.001]
   examples:
     fires:
-      - - {repeat: 2, ka.user.pod.uid: a, ka.client.net: 203.0.113.9}
+      - - {ka.user.pod.uid: a, ka.client.net: 203.0.113.9}
     quiet:
       - - {repeat: 2, ka.user.pod.uid: a, ka.client.net: 10.0.0.9}
       - - {repeat: 2, ka.user.name: kim, ka.client.net: 203.0.113.9}
@@ -334,14 +334,14 @@
   within: 1h
   by: [ka.user.pod.uid]
   steps:
-    - {condition: ka.user.pod.uid exists and ka.useragent regex '(kubectl|curl|Wget).*', count: 2}
+    - {condition: ka.user.pod.uid exists and ka.useragent regex '(kubectl|curl|Wget).*', count: 1}
   output: Pod's token used by a command-line client | user=%ka.user.name sources=%ka.sourceips agent=%ka.useragent
   priority: NOTICE
   source: k8s_audit
   tags: [k8s, mitre_lateral_movement, T1550.001]
   examples:
     fires:
-      - - {repeat: 2, ka.user.pod.uid: a, ka.useragent: kubectl/v1.34.1}
+      - - {ka.user.pod.uid: a, ka.useragent: kubectl/v1.34.1}
     quiet:
       - - {repeat: 2, ka.user.pod.uid: a, ka.useragent: coredns/v1.12.0}
 
@@ -445,21 +445,19 @@
     (audit_service_account and alert.priority = Notice
      and alert.tags intersects (mitre_credential_access, mitre_discovery, mitre_lateral_movement, mitre_persistence))
 
+# One request can raise several of these, because where it came from and what it did are separate signs.
 - correlation: Service account token may be stolen
   desc: >
     One service account raised notices from three different rules. Each is common on its own, but they rarely occur
     together.
     False positives: dashboards, and CI jobs that administer the cluster.
-    What to do: review the three alerts that this one names, and their source addresses. If they're unexpected, delete
+    What to do: review the incident's other alerts, and their source addresses. If they're unexpected, delete
     the pod that the token was issued to, and undo the account's changes.
   within: 1h
   by: [ka.user.name]
-  ordered: false
   steps:
-    - condition: alert_suggests_stolen_token
-    - condition: alert_suggests_stolen_token
-    - condition: alert_suggests_stolen_token
-  output: "Service account token may be stolen: %step1.alert.rule + %step2.alert.rule + %step3.alert.rule | user=%ka.user.name sources=%ka.sourceips"
+    - {condition: alert_suggests_stolen_token, count: 3, distinct: [alert.rule]}
+  output: Service account token may be stolen | user=%ka.user.name sources=%ka.sourceips
   priority: WARNING
   source: k8s_audit
   tags: [k8s, escalation]

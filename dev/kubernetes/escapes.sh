@@ -7,6 +7,7 @@ readonly escape_image=localhost/escape:1 token_path=/var/run/secrets/kubernetes.
 
 build_escape_image() {
   copy_programs escape chroot ln nsenter wc
+  cp escape/usr/bin/{cat,kubelet}
   cc -static -x c -o escape/usr/bin/enter - <<'END'
 #define _GNU_SOURCE
 #include <fcntl.h>
@@ -73,6 +74,8 @@ test_node_access() {
   step "warn about other pods' tokens, but not about ordinary files"
   run_in_pod tokens {} /var/lib/kubelet/pods 'cat /data/*/volumes/kubernetes.io~projected/*/token | wc -c'
   expect has_rule lab/tokens 'Node credentials read from a container'
+  run_in_pod disguised "$host_pid" /etc/kubernetes 'kubelet /data/kubelet.conf | wc -c'
+  expect has_rule lab/disguised 'Node credentials read from a container'
 
   step 'recognize an entrypoint that shares a PID namespace'
   local script="cat $token_path /data/etc/hostname | wc -c; : >/data/var/lib/empty/state"
@@ -121,16 +124,25 @@ test_stolen_tokens() {
     'any(.related[]; .relation == "token" and .incident.origin.name == "market/checkout")'
   expect has_rule lab/tokens 'Pod created with host access'
 
-  step 'add up what a thief does with a client of their own'
-  steal_token ledger
-  for path in nodes secrets persistentvolumes namespaces/ledger/secrets; do
-    request_as_thief GET $path
+  step 'count every sign that one request gives'
+  steal_token brief
+  as_thief -n brief get secrets
+  as_thief -n brief create token default --duration 8760h >/dev/null
+  expect is_stolen brief
+
+  for client in python curl openssl; do
+    step "add up what a thief does with $client"
+    steal_token $client
+    for path in nodes secrets persistentvolumes namespaces/$client/secrets; do
+      "request_with_$client" GET $path
+    done
+    "request_with_$client" POST namespaces/$client/serviceaccounts/default/token '{"spec": {"expirationSeconds": 9999999}}'
+    expect is_stolen $client
   done
-  request_as_thief POST namespaces/ledger/serviceaccounts/default/token '{"spec": {"expirationSeconds": 9999999}}'
-  expect is_stolen ledger
 }
 
-request_as_thief() { # request_as_thief METHOD PATH [BODY]
+# Each of these takes METHOD PATH [BODY].
+request_with_python() {
   TOKEN=$token python3 - "$control_plane:6443" "$@" <<'END'
 import http.client, os, ssl, sys
 server, method, path, *body = sys.argv[1:]
@@ -141,8 +153,19 @@ print(path, connection.getresponse().status)
 END
 }
 
+request_with_curl() {
+  curl --silent --insecure --noproxy '*' --output /dev/null --write-out "$2 %{http_code}\n" --user-agent ledger/1.0 \
+    --header @- --request "$1" --json "${3:-}" "https://$control_plane:6443/api/v1/$2" <<<"Authorization: Bearer $token"
+}
+
+request_with_openssl() {
+  local body=${3:-}
+  printf '%s\r\n' "$1 /api/v1/$2 HTTP/1.0" "Authorization: Bearer $token" 'Content-Type: application/json' \
+    "Content-Length: ${#body}" '' "$body" | { openssl s_client -quiet -connect "$control_plane:6443" 2>/dev/null || true; } | grep ^HTTP
+}
+
 test_escapes() {
-  local namespace=tiercel-escapes name resource rule path
+  local namespace=tiercel-escapes name resource rule path client
   : >received.jsonl
   serve python3 "$root/dev/lab/server.py" received.jsonl /bin/sleep
   local chat_server=$!
@@ -157,6 +180,6 @@ test_escapes() {
   test_stolen_tokens
 
   kill "$chat_server"
-  kubectl delete namespace lab market ledger
+  kubectl delete namespace lab market brief python curl openssl
   uninstall
 }

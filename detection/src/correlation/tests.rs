@@ -420,7 +420,7 @@ fn errors_have_position_and_hint() {
         {condition: b, b | step 2 must have the same number of 'by' fields as step 1 | the 'by' fields of different steps are compared by position
         {condition: b, c | step 2 cannot have 'count' | only the first step of an ordered correlation can count events
         {condition: a, c | step 1 cannot have 'count' | only the first step of an ordered correlation can count events
-        1001}]} | 'count' must be between 2 and 1000 | omit 'count' to match a single event
+        1001}]} | 'count' must be between 1 and 1000 | omit 'count' to match a single event
         cuont: 2}]} | Unknown key 'cuont'. | did you mean 'count'?
         {condition: a, d | step 1 has 'distinct' without 'count' | set 'count' to the required number of distinct values
         {condition: a}, | step 1 cannot use proc.akey here | proc.akey can appear once in 'by', and only after the first step of an ordered correlation

@@ -85,19 +85,16 @@ impl Workload {
     }
 
     pub(super) fn host_paths(&self) -> impl Iterator<Item = String> {
-        self.items("volumes").filter_map(|volume| {
-            // The API server rejects `..`.
-            let names = volume["hostPath"]["path"].as_str()?.split('/');
-            let names = Vec::from_iter(names.filter(|name| !matches!(*name, "" | ".")));
-            Some(format!("/{}", names.join("/")))
-        })
+        self.items("volumes").filter_map(host_path)
     }
 
     /// Returns the directories that contain a host path or are one, other than `/`.
     pub(super) fn host_directories(&self) -> BTreeSet<String> {
-        let is_public = |path: &Path| PUBLIC_HOST_PATHS.iter().any(|root| path.starts_with(root));
+        let volumes = self
+            .items("volumes")
+            .filter(|volume| !self.is_public(volume));
         let mut directories = BTreeSet::new();
-        for path in self.host_paths().filter(|path| !is_public(path.as_ref())) {
+        for path in volumes.filter_map(host_path) {
             let mut directory = String::new();
             for name in path.split_terminator('/').skip(1).take(DIRECTORY_DEPTH_MAX) {
                 directory = format!("{directory}/{name}");
@@ -105,6 +102,19 @@ impl Workload {
             }
         }
         directories
+    }
+
+    /// Returns whether a volume only lets the pod read public files.
+    fn is_public(&self, volume: &Json) -> bool {
+        let path = host_path(volume).unwrap_or_default();
+        let mut mounts = self
+            .containers()
+            .filter_map(|container| container["volumeMounts"].as_array())
+            .flatten();
+        PUBLIC_HOST_PATHS
+            .iter()
+            .any(|root| Path::new(&path).starts_with(root))
+            && mounts.all(|mount| mount["name"] != volume["name"] || mount["readOnly"] == true)
     }
 
     /// Returns one string, so that a silence can require exactly this set of images.
@@ -124,6 +134,13 @@ impl Workload {
         let specs = self.specs.iter();
         specs.filter_map(move |spec| spec[key].as_array()).flatten()
     }
+}
+
+fn host_path(volume: &Json) -> Option<String> {
+    // The API server rejects `..`.
+    let names = volume["hostPath"]["path"].as_str()?.split('/');
+    let names = Vec::from_iter(names.filter(|name| !matches!(*name, "" | ".")));
+    Some(format!("/{}", names.join("/")))
 }
 
 /// Converts a JSON Patch operation to an object that contains only what the operation changes.

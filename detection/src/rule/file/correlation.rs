@@ -258,10 +258,10 @@ fn decode_step(
 
 fn decode_count(node: &Node) -> Result<usize, ItemError> {
     match decode_string(node)?.parse() {
-        Ok(count @ 2..=COUNT_MAX) => Ok(count),
+        Ok(count @ 1..=COUNT_MAX) => Ok(count),
         _ => Err(ItemError::invalid(
             node,
-            format!("'count' must be between 2 and {COUNT_MAX}"),
+            format!("'count' must be between 1 and {COUNT_MAX}"),
             "omit 'count' to match a single event",
         )),
     }
