@@ -102,14 +102,19 @@ static void connect_and_accept(void)
 }
 
 // Closing normally would leave sockets in TIME_WAIT, which slow down later runs.
-static void connect_and_reset(void)
+static void reset_connection(void)
 {
 	struct linger reset = { .l_onoff = 1, .l_linger = 0 };
 
-	connect_and_accept();
 	CHECK(setsockopt(client, SOL_SOCKET, SO_LINGER, &reset, sizeof(reset)));
 	close(client);
 	close(server);
+}
+
+static void connect_and_reset(void)
+{
+	connect_and_accept();
+	reset_connection();
 }
 
 static void set_up_tcp(void)
@@ -127,6 +132,14 @@ static void transfer_tcp_message(void)
 
 	CHECK(send(client, message, sizeof(message), 0));
 	CHECK(recv(server, message, sizeof(message), MSG_WAITALL));
+}
+
+// Unlike an empty connection, this one is also reported when it ends.
+static void send_request(void)
+{
+	connect_and_accept();
+	transfer_tcp_message();
+	reset_connection();
 }
 
 static void set_up_udp(void)
@@ -184,6 +197,7 @@ static const struct operation {
 	{ "file", NULL, create_and_delete, 1 },
 	{ "exec", NULL, fork_and_exec, 1 },
 	{ "connect", set_up_listener, connect_and_reset, 1 },
+	{ "request", set_up_listener, send_request, 1 },
 	{ "tcp", set_up_tcp, transfer_tcp_message, 1 },
 	{ "udp", set_up_udp, transfer_udp_datagram, 1 },
 	{ "io_uring", set_up_ring, queue_nop_request, RING_ENTRIES },

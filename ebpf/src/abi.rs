@@ -340,7 +340,7 @@ structures! {
     }
 
     /// A call with one or two paths.
-    PathRecord = "path_record", 184 bytes {
+    PathRecord = "path_record", 192 bytes {
         header: RecordHeader,
         arguments: [u64; 6],
         first: UserPath,
@@ -352,6 +352,9 @@ structures! {
         text: Span,
         /// Components of the process's root directory, leaf first.
         root: Span,
+        /// Nonzero if a rename is known to have replaced a file.
+        had_target: u32,
+        padding: u32,
     }
 
     /// A call that duplicates a file descriptor.
@@ -441,6 +444,17 @@ structures! {
         padding: u32,
     }
 
+    /// Data sent on an outbound TCP connection.
+    UploadRecord = "upload_record", 152 bytes {
+        /// Identifies the process that opened the connection, but has no user or group.
+        header: RecordHeader,
+        socket: SocketObject,
+        /// Payload bytes that the peer has acknowledged since the connection's previous record.
+        bytes: u64,
+        is_open: u32,
+        padding: u32,
+    }
+
     /// Describes how to record a syscall. Arguments are identified by position, with
     /// `ARGUMENT_NONE` for any that the call doesn't take.
     CallPlan = "call_plan", 20 bytes {
@@ -490,7 +504,7 @@ structures! {
     }
 
     /// Per-CPU counters, by class.
-    ClassCounters = "class_counters", 88 bytes {
+    ClassCounters = "class_counters", 96 bytes {
         /// Captured records, including dropped and rate-limited ones.
         captured: [u64; 3],
         /// Records dropped because the ring buffer was full.
@@ -505,6 +519,8 @@ structures! {
         /// The number of times a standby program ran a main program that the kernel had skipped.
         /// See `preemption.h`.
         reruns: u64,
+        /// Connections whose bytes aren't counted, because too many were open.
+        unmeasured_connections: u64,
     }
 
     /// A bitmask test on an argument, used to narrow down a [`ValueFilter`]'s alternatives.
@@ -605,6 +621,8 @@ pub const RECORD_CGROUP: u16 = 10;
 pub const RECORD_DNS: u16 = 11;
 /// [`RecordHeader::kind`] of a [`LibraryRecord`].
 pub const RECORD_LIBRARY: u16 = 12;
+/// [`RecordHeader::kind`] of an [`UploadRecord`].
+pub const RECORD_UPLOAD: u16 = 13;
 
 /// [`DnsRecord::flags`]: the message was received rather than sent.
 pub const DNS_ANSWER: u32 = 1;
@@ -613,8 +631,8 @@ pub const DNS_OVER_TCP: u32 = 2;
 /// [`DnsRecord::flags`]: the packet has more messages, which weren't captured.
 pub const DNS_MORE_MESSAGES: u32 = 4;
 
-/// The `counters` map index for the DNS programs. All other programs use index 0.
-pub const DNS_COUNTERS_INDEX: u32 = 1;
+/// The `counters` map index for programs that can run in an interrupt. All others use index 0.
+pub const NETWORK_COUNTERS_INDEX: u32 = 1;
 
 /// [`RecordHeader::flags`]: the call used the 32-bit system call table.
 pub const HEADER_COMPAT: u8 = 1;

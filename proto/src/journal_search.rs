@@ -158,12 +158,12 @@ impl fmt::Display for EntryId {
 }
 
 impl JournalEntry {
-    /// Returns the entry's ID. Exits, gaps and lineage records have none, because they aren't
-    /// listed as commands.
+    /// Returns the entry's ID. Exits, uploads, gaps and lineage records have none, because they
+    /// aren't listed as commands.
     pub fn id(&self) -> Option<EntryId> {
         let has_command = !matches!(
             self.kind(),
-            Kind::Gap | Kind::Eviction | Kind::Exit | Kind::Lineage
+            Kind::Gap | Kind::Eviction | Kind::Exit | Kind::Upload | Kind::Lineage
         );
         has_command.then_some(EntryId {
             time_unix_micros: self.time_unix_micros,

@@ -39,6 +39,28 @@ pub struct EventContext {
     pub open_logins: Option<Text>,
     /// The download that the event causes to run (`proc.download.*`).
     pub download: Option<Box<Download>>,
+    /// What the event did to an older file (`fs.change`).
+    pub file_change: Option<FileChange>,
+}
+
+/// What happened to a file that the process's login, job, service or container didn't just create.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FileChange {
+    Removed,
+    /// It has new contents, or its directory has gained an unrelated file for it.
+    Rewritten,
+    /// It's gone, and new contents have taken its place under another name.
+    Replaced,
+}
+
+impl FileChange {
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Removed => "removed",
+            Self::Rewritten => "rewritten",
+            Self::Replaced => "replaced",
+        }
+    }
 }
 
 /// A process that received content from the network.

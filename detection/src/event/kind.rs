@@ -1,6 +1,6 @@
 //! Event kinds: the values of `evt.type`.
 //!
-//! There is a kind for every event in Falco's schema 4.5, every x86-64 syscall, and the DNS events.
+//! There is a kind for every event in Falco's schema 4.5, every x86-64 syscall, and our own events.
 //! Using any other name in a rule is an error. Using a known kind that the agent doesn't capture
 //! only causes a warning.
 
@@ -172,10 +172,10 @@ kinds! {
     TIMER_GETOVERRUN "timer_getoverrun", TIMER_GETTIME "timer_gettime", TIMER_SETTIME "timer_settime",
     TIMERFD_CREATE "timerfd_create", TIMERFD_GETTIME "timerfd_gettime", TIMERFD_SETTIME "timerfd_settime",
     TIMES "times", TKILL "tkill", TRUNCATE "truncate", TUXCALL "tuxcall", UMASK "umask", UMOUNT "umount",
-    UMOUNT2 "umount2", UNAME "uname", UNLINK "unlink", UNLINKAT "unlinkat", UNSHARE "unshare", USELIB "uselib",
-    USERADDED "useradded", USERDELETED "userdeleted", USERFAULTFD "userfaultfd", USTAT "ustat", UTIME "utime",
-    UTIMENSAT "utimensat", UTIMES "utimes", VFORK "vfork", VHANGUP "vhangup", VMSPLICE "vmsplice", VSERVER "vserver",
-    WAIT4 "wait4", WAITID "waitid", WRITE "write", WRITEV "writev",
+    UMOUNT2 "umount2", UNAME "uname", UNLINK "unlink", UNLINKAT "unlinkat", UNSHARE "unshare", UPLOAD "upload",
+    USELIB "uselib", USERADDED "useradded", USERDELETED "userdeleted", USERFAULTFD "userfaultfd", USTAT "ustat",
+    UTIME "utime", UTIMENSAT "utimensat", UTIMES "utimes", VFORK "vfork", VHANGUP "vhangup", VMSPLICE "vmsplice",
+    VSERVER "vserver", WAIT4 "wait4", WAITID "waitid", WRITE "write", WRITEV "writev",
 }
 
 const WORDS: usize = EventKind::COUNT.div_ceil(64);

@@ -32,8 +32,8 @@ use tiercel_alert::{Text, Timestamp};
 pub use audit_event::AuditEvent;
 pub use capture_details::{CaptureDetails, PolledFd};
 pub use context::{
-    Download, DownloadChannel, Downloader, EventContext, HashedFile, HostState, IndicatorMatch,
-    Resources,
+    Download, DownloadChannel, Downloader, EventContext, FileChange, HashedFile, HostState,
+    IndicatorMatch, Resources,
 };
 pub use dns::{DnsMessage, DnsPacket};
 pub use exec_session::ExecSession;

@@ -132,7 +132,7 @@ const fn row(
 use ParameterType::*;
 
 #[rustfmt::skip]
-const ROWS: [Schema; 182] = [
+const ROWS: [Schema; 183] = [
     row("accept", "net", SYSCALL | FD, &[("fd", Signed), ("tuple", Opaque), ("queuepct", Unsigned), ("queuelen", Unsigned), ("queuemax", Unsigned)]),
     row("accept4", "net", SYSCALL | FD, &[("fd", Signed), ("tuple", Opaque), ("queuepct", Unsigned), ("queuelen", Unsigned), ("queuemax", Unsigned), ("flags", Signed)]),
     row("access", "file", SYSCALL, &[("res", Signed), ("name", Text), ("mode", Unsigned)]),
@@ -309,6 +309,7 @@ const ROWS: [Schema; 182] = [
     row("unlink", "file", SYSCALL, &[("res", Signed), ("path", Text)]),
     row("unlinkat", "file", SYSCALL | FD, &[("res", Signed), ("dirfd", Signed), ("name", Text), ("flags", Unsigned)]),
     row("unshare", "process", SYSCALL, &[("res", Signed), ("flags", Unsigned)]),
+    row("upload", "net", FD, &[("bytes", Unsigned), ("total", Unsigned), ("tree_total", Unsigned)]),
     row("useradded", "process", 0, &[("uid", Unsigned), ("gid", Unsigned), ("name", Text), ("home", Text), ("shell", Text), ("container_id", Text)]),
     row("userdeleted", "process", 0, &[("uid", Unsigned), ("gid", Unsigned), ("name", Text), ("home", Text), ("shell", Text), ("container_id", Text)]),
     row("userfaultfd", "file", SYSCALL | FD, &[("res", Signed), ("flags", Unsigned)]),

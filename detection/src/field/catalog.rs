@@ -344,6 +344,8 @@ fields! {
     FdlistNums "fdlist.nums": Poll Text "CHARBUF" None [NOT_LIVE] "numbers of the polled file descriptors";
     FdlistSips "fdlist.sips": Poll Text "CHARBUF" None [NOT_LIVE] "server addresses of the polled file descriptors";
     FdlistSports "fdlist.sports": Poll Text "CHARBUF" None [NOT_LIVE] "server ports of the polled file descriptors";
+    FsChange "fs.change": Path Text "CHARBUF" None [] "what the event did to an older file: removed, rewritten, or replaced by a file \
+         with another name. Files that the same login, job, service or container created in the last hour aren't older";
     FsKey "fs.key": Path Text "CHARBUF" None [] "unique ID of the opened or executed file (device, inode and inode generation); stable \
          across renames";
     FsNodePath "fs.node_path": Path Text "CHARBUF" None [] "path on the node of a file that a container opened or wrote, unless it's in the container's own \
@@ -519,7 +521,7 @@ fields! {
     KaReqServicePorts "ka.req.service.ports": KubernetesAudit Text "CHARBUF" Optional [LIST] "service ports as JSON objects; an index selects one port";
     KaReqServiceType "ka.req.service.type": KubernetesAudit Text "CHARBUF" None [] "service type";
     KaReqVolumeHostpath "ka.req.volume.hostpath": KubernetesAudit Text "CHARBUF" Required [] "whether a volume mounts the given host path; a trailing * matches by prefix";
-    KaReqWorkloadHostDirectories "ka.req.workload.host_directories": KubernetesAudit Text "CHARBUF" None [LIST] "ka.req.workload.host_paths and their parent directories up to depth 4, ignoring time zones, CA certificates and the host's identity";
+    KaReqWorkloadHostDirectories "ka.req.workload.host_directories": KubernetesAudit Text "CHARBUF" None [LIST] "ka.req.workload.host_paths and their parent directories up to depth 4, ignoring read-only mounts of time zones, CA certificates and the host's identity";
     KaReqWorkloadHostPaths "ka.req.workload.host_paths": KubernetesAudit Text "CHARBUF" None [LIST] "normalized host paths in the pod spec or template that the request creates or changes";
     KaReqWorkloadImages "ka.req.workload.images": KubernetesAudit Text "CHARBUF" None [] "images in the pod spec or template, without tags or digests, sorted and separated by commas";
     KaReqWorkloadPrivileges "ka.req.workload.privileges": KubernetesAudit Text "CHARBUF" None [LIST] "which of hostIPC, hostNetwork, hostPID and privileged the pod spec or template enables";

@@ -12,8 +12,8 @@ use crate::kernel_filter::{KernelTest, KindFilter, Terms, ValueFilters};
 const OPEN_KINDS: [EventKind; 3] = [kinds::OPEN, kinds::OPENAT, kinds::OPENAT2];
 
 impl RuleSet {
-    /// Returns the event kinds from which the agent derives the `proc.server.*` and
-    /// `proc.download.*` fields and a program's trust, if the rules use them.
+    /// Returns the event kinds from which the agent derives the `proc.server.*`,
+    /// `proc.download.*` and `fs.change` fields and a program's trust, if the rules use them.
     pub fn provenance_kinds(&self) -> KindSet {
         let mut required = Vec::new();
         if self.uses_field(FieldId::describes_trust) {
@@ -24,6 +24,16 @@ impl RuleSet {
         }
         if self.uses_field(FieldId::describes_download) {
             required.extend([kinds::CONNECT, kinds::CREAT]);
+            required.extend(OPEN_KINDS);
+            required.extend(NEW_NAME_KINDS);
+        }
+        if self.uses_field(|field| field == FieldId::FsChange) {
+            required.extend([
+                kinds::CREAT,
+                kinds::TRUNCATE,
+                kinds::UNLINK,
+                kinds::UNLINKAT,
+            ]);
             required.extend(OPEN_KINDS);
             required.extend(NEW_NAME_KINDS);
         }

@@ -1,9 +1,8 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
-/* Saves the socket for each TCP connect(2) as the kernel starts connecting it. */
+/* Follows TCP sockets from when the kernel starts connecting them until they're closed. */
 #include "pending_connect.h"
-#include "ring_buffer.h"
+#include "upload.h"
 
-#define TCP_SYN_SENT 2
 /* The socketcall(2) operation. */
 #define SYS_CONNECT 3
 /* Only x86 has socketcall(2). */
@@ -54,29 +53,39 @@ static __always_inline bool has_stable_descriptor(struct sock *sock)
 }
 
 /* Not inlined, so that the other state changes don't pay for saving registers. */
-static __noinline int save_connecting_sock(u64 sock)
+static __noinline int start_connecting(u64 sock)
 {
-	u64 id;
+	u64 id, saved = sock;
+	u32 pid = current_pid();
 
-	if (!is_in_connect() || has_stable_descriptor((struct sock *)sock) || !in_scope())
+	if (pid == config_own_pid || !is_other_process_in_scope(pid))
+		return 0;
+	track_connection((struct sock *)sock, pid);
+
+	if (!is_in_connect() || has_stable_descriptor((struct sock *)sock))
 		return 0;
 	id = bpf_get_current_pid_tgid();
-	bpf_map_update_elem(&connecting, &id, &sock, BPF_ANY);
+	bpf_map_update_elem(&connecting, &id, &saved, BPF_ANY);
+	return 0;
+}
+
+static __always_inline int change_state(u64 sock, int state)
+{
+	if (state == TCP_SYN_SENT)
+		start_connecting(sock);
+	else if (state == TCP_CLOSE)
+		end_connection((struct tcp_sock *)sock);
 	return 0;
 }
 
 SEC("tp_btf/inet_sock_set_state")
 int BPF_PROG(on_socket_state, struct sock *sock, int old_state, int state)
 {
-	if (state == TCP_SYN_SENT)
-		save_connecting_sock((u64)sock);
-	return 0;
+	return change_state((u64)sock, state);
 }
 
 SEC("raw_tp/inet_sock_set_state")
 int raw_socket_state(u64 *ctx)
 {
-	if ((int)ctx[2] == TCP_SYN_SENT)
-		save_connecting_sock(ctx[0]);
-	return 0;
+	return change_state(ctx[0], ctx[2]);
 }

@@ -29,6 +29,13 @@ static __always_inline u32 current_pid(void)
 	return bpf_get_current_pid_tgid() >> 32;
 }
 
+static __always_inline u64 current_started_boot_ns(void)
+{
+	if (HAS_TASK_BTF)
+		return bpf_get_current_task_btf()->group_leader->start_boottime;
+	return BPF_CORE_READ(current_task(), group_leader, start_boottime);
+}
+
 static __always_inline u32 current_tid(void)
 {
 	return NODE_IS_NESTED ? task_tid(current_task()) : (u32)bpf_get_current_pid_tgid();

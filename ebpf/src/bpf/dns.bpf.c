@@ -25,9 +25,6 @@
 #define SHORT_MESSAGE_BYTES 512
 #define LONG_MESSAGE_BYTES 4096
 
-#define IPPROTO_TCP 6
-#define IPPROTO_UDP 17
-
 /* The cgroup program return value that allows a syscall or packet. */
 #define ALLOW 1
 
@@ -230,8 +227,7 @@ static __always_inline bool write_message(struct __sk_buff *skb, struct dns_reco
 static __always_inline void emit_message(struct __sk_buff *skb, struct dns_record *record,
 					 u64 cgroup, u32 offset, u32 length)
 {
-	u32 key = DNS_COUNTERS_INDEX;
-	struct class_counters *counter = bpf_map_lookup_elem(&counters, &key);
+	struct class_counters *counter = get_network_counters();
 	u64 congestion = class_congestion(CLASS_BULK);
 	struct cgroup_account *account;
 	bool is_written;

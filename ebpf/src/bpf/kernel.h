@@ -456,6 +456,11 @@ struct sock {
 	struct bpf_local_storage *sk_bpf_storage;
 };
 
+struct tcp_sock {
+	u64 bytes_sent;
+	u64 bytes_acked;
+};
+
 struct socket {
 	short type;
 	struct file *file;
@@ -772,6 +777,8 @@ static __always_inline u64 convert_open_flags(u64 flags)
 
 #define PROC_SUPER_MAGIC 0x9fa0
 #define AT_FDCWD -100
+#define IPPROTO_TCP 6
+#define IPPROTO_UDP 17
 /* Set by the kernel for every open without O_PATH. */
 #define O_LARGEFILE 0100000
 #define FMODE_READ 1

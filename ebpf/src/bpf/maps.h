@@ -222,10 +222,12 @@ struct class_counters {
 	u64 filtered[FILTERED_COUNT];
 	/* Number of times the kernel skipped a main program and a standby ran it instead. */
 	u64 reruns;
+	/* Connections that did not fit into `connections`. */
+	u64 unmeasured_connections;
 };
 
-/* The `counters` index for the programs in dns.bpf.c. All other programs use index 0. */
-#define DNS_COUNTERS_INDEX 1
+/* The `counters` index for programs that can run in an interrupt. All others use index 0. */
+#define NETWORK_COUNTERS_INDEX 1
 
 struct {
 	__uint(type, BPF_MAP_TYPE_PERCPU_ARRAY);
@@ -233,6 +235,14 @@ struct {
 	__type(key, u32);
 	__type(value, struct class_counters);
 } counters SEC(".maps");
+
+/* These counters must be updated atomically. */
+static __always_inline struct class_counters *get_network_counters(void)
+{
+	u32 key = NETWORK_COUNTERS_INDEX;
+
+	return bpf_map_lookup_elem(&counters, &key);
+}
 
 /* A cgroup's drop counters and rate limiter state. */
 struct cgroup_account {

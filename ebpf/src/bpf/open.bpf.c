@@ -2,6 +2,7 @@
 /* The `open` syscall family. Records both the path argument and the file that was opened. */
 #include "ownership.h"
 #include "real_path.h"
+#include "rename_target.h"
 #include "reserve.h"
 
 #define O_CREAT 0100
@@ -92,6 +93,7 @@ static __always_inline void fill_opened_file(struct open_record *record, struct 
 	if (!inode)
 		return;
 
+	remember_opened(scratch, record->path.raw, dentry);
 	scratch->mount = BPF_CORE_READ(file, f_path.mnt);
 	path = is_partial ? append_new_names(scratch, dentry, record->path.raw)
 			  : append_path((u64)dentry, (u64)scratch->mount);

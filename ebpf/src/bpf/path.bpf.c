@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: GPL-2.0-only OR BSD-2-Clause */
 /* Syscalls that take one or two paths. */
 #include "entry.h"
+#include "rename_target.h"
 
 /*
  * Fills in the `file_object` at `file_offset` in the scratch buffer. `plan.fd` selects the
@@ -68,6 +69,7 @@ __noinline int record_path(void)
 	flag_if_unreadable(&record->second, scratch, plan->second_path);
 	fill_target_file(FILE_FIELD_OFFSET(path_record));
 	record->text = copy_string_arg(scratch);
+	record->had_target = take_rename_target(scratch, record->second.raw);
 	if (plan->first_path >= 0)
 		record->root = to_span(append_root_directory());
 

@@ -23,6 +23,7 @@ enum record_kind {
 	RECORD_CGROUP = 10,
 	RECORD_DNS = 11,
 	RECORD_LIBRARY = 12,
+	RECORD_UPLOAD = 13,
 };
 
 /* Set in a span's length if the data was truncated or couldn't be read in full. */
@@ -259,6 +260,9 @@ struct path_record {
 	struct span text;
 	/* The process's root directory: NUL-terminated path components, leaf first. */
 	struct span root;
+	/* Set if a rename is known to have replaced a file. See rename_target.h. */
+	u32 had_target;
+	u32 padding;
 };
 
 struct dup_record {
@@ -323,6 +327,16 @@ struct dns_record {
 	u32 padding;
 };
 
+/* Data sent on an outbound TCP connection. The header identifies the process that opened it. */
+struct upload_record {
+	struct record_header header;
+	struct socket_object socket;
+	/* Since the connection's previous record. */
+	u64 bytes;
+	u32 is_open;
+	u32 padding;
+};
+
 /* References every record type so that they all appear in the object's BTF. */
 union any_record {
 	struct file_identity identity;
@@ -339,4 +353,5 @@ union any_record {
 	struct running_process running;
 	struct cgroup_record cgroup;
 	struct dns_record dns;
+	struct upload_record upload;
 };

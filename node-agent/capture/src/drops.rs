@@ -63,6 +63,8 @@ pub struct DropReport {
     /// Processes that were missed while capturing a single process tree, because the BPF map that
     /// tracks the tree was full.
     pub untracked: u64,
+    /// Connections whose bytes aren't counted, because too many were open.
+    pub unmeasured_connections: u64,
     /// Syscalls that were filtered in the kernel. They count as neither captured nor dropped.
     pub filtered: FilteredSyscalls,
     /// Drop counts for the cgroups that are still in the BPF map.

@@ -42,7 +42,7 @@ pub struct KernelEvent {
     pub cpu: u16,
     pub class: Class,
     /// Sequence number per CPU and class, starting at 1. A gap indicates dropped events. DNS events
-    /// are numbered separately.
+    /// and uploads are numbered separately.
     pub sequence: u64,
     /// Host process ID (tgid) of the task.
     pub pid: u32,
@@ -90,6 +90,8 @@ pub enum KernelEventData {
     Dns(Dns),
     /// A library was loaded that may not be installed software.
     Library(CodeFile),
+    /// An outbound TCP connection sent data.
+    Upload(Upload),
 }
 
 /// A task's identity and credentials.
@@ -454,6 +456,9 @@ pub struct PathCall {
     /// The process's root directory, if it isn't the root of the mount namespace.
     #[serde(deserialize_with = "or_default")]
     pub root: Option<Text>,
+    /// The call is a rename that replaced a file. This is known only if the file was recently opened.
+    #[serde(deserialize_with = "or_default")]
+    pub had_target: bool,
 }
 
 /// Path arguments that changed between syscall entry and exit.
@@ -494,6 +499,17 @@ pub struct Dns {
     /// The packet has more messages, which weren't captured.
     #[serde(deserialize_with = "or_default")]
     pub has_more_messages: bool,
+}
+
+/// Data sent on an outbound TCP connection. The event's process is the one that opened it, and may
+/// have exited. The event's `uid` and `gid` aren't set.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+pub struct Upload {
+    /// Has no inode number, and may have lost its local port if the connection has ended.
+    pub socket: SocketObject,
+    /// Payload bytes that the peer has acknowledged since the connection's previous event.
+    pub bytes: u64,
+    pub is_open: bool,
 }
 
 /// A file descriptor was duplicated.

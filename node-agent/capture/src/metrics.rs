@@ -41,6 +41,7 @@ pub(super) struct CaptureMetrics {
     dropped_rate_limited: Counter,
     dropped_skipped: Counter,
     processes_untracked: Counter,
+    connections_unmeasured: Counter,
     filtered_by_values: Counter,
     filtered_by_path: Counter,
 }
@@ -74,6 +75,10 @@ impl Default for CaptureMetrics {
                 "tiercel_agent_processes_untracked_total",
                 "Processes in capture.scope that are not monitored because the scope table is full.",
             ),
+            connections_unmeasured: counter(
+                "tiercel_agent_connections_unmeasured_total",
+                "Outbound TCP connections whose bytes are not counted because too many were open.",
+            ),
             filtered_by_values: filtered_counter("values"),
             filtered_by_path: filtered_counter("path"),
         }
@@ -100,6 +105,8 @@ impl CaptureMetrics {
         self.dropped_rate_limited.absolute(report.rate_limited());
         self.dropped_skipped.absolute(report.skipped);
         self.processes_untracked.absolute(report.untracked);
+        self.connections_unmeasured
+            .absolute(report.unmeasured_connections);
         self.filtered_by_values.absolute(report.filtered.values);
         self.filtered_by_path.absolute(report.filtered.path);
         self.publish_by_cpu(report);

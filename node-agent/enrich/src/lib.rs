@@ -27,6 +27,7 @@ mod container_table;
 pub mod containers;
 mod dns;
 mod enricher;
+mod file_changes;
 mod file_identity;
 mod host;
 mod linux_host;
@@ -41,6 +42,7 @@ mod recent;
 mod sockets;
 #[cfg(test)]
 mod tests;
+mod uploads;
 
 use tiercel_agent_host::helper::{AnyLookup, NAMED_FILES};
 

@@ -110,6 +110,11 @@ impl EntryBuilder {
                 entry.resolution = domain.as_deref().map(mask_path).unwrap_or_default();
                 Kind::Connect
             }
+            Action::Upload(server, bytes) => {
+                entry.target = format_address(*server);
+                entry.bytes_sent = *bytes;
+                Kind::Upload
+            }
             Action::Listen(local) => {
                 entry.target = format_address(*local);
                 Kind::Listen
@@ -328,7 +333,7 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
     let time = jiff::Timestamp::from_microsecond(micros).unwrap_or_default();
     let (target_key, resolution_key) = match entry.kind() {
         Kind::Gap | Kind::Eviction => ("reason", ""),
-        Kind::Connect | Kind::Listen => ("address", "fd.sip.name"),
+        Kind::Connect | Kind::Upload | Kind::Listen => ("address", "fd.sip.name"),
         Kind::TemporaryFiles => ("fd.directory", ""),
         Kind::Dns => ("dns.name", "dns.addresses"),
         Kind::Exec | Kind::Exit | Kind::Write | Kind::ReadSecret | Kind::Lineage => ("fd.name", ""),
@@ -356,9 +361,10 @@ pub(super) fn json_line(entry: &JournalEntry, hostname: &str) -> String {
         }
     }
     for (key, number) in [
-        ("proc.pid", entry.pid),
-        ("proc.ppid", entry.parent_pid),
-        ("file_count", entry.file_count),
+        ("proc.pid", entry.pid.into()),
+        ("proc.ppid", entry.parent_pid.into()),
+        ("file_count", entry.file_count.into()),
+        ("bytes_sent", entry.bytes_sent),
     ] {
         if number != 0 {
             line[key] = number.into();

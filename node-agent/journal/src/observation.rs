@@ -23,6 +23,8 @@ pub(super) enum Action {
         /// The domain name that the process looked up to get the server's address.
         domain: Option<Text>,
     },
+    /// A server, and the bytes sent to it since the process's previous upload there.
+    Upload(Endpoint, u64),
     Listen(Endpoint),
     Resolve(Text, Vec<IpAddr>),
     Write(String),

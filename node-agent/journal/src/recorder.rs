@@ -15,8 +15,8 @@ use tiercel_agent_enrich::{Enricher, Hashes};
 use tiercel_alert::{Alert, Priority, Text, Timestamp, TokenBucket};
 use tiercel_detection::OutputContext;
 use tiercel_detection::event::{
-    Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, NEW_NAME_KINDS, Process,
-    ProcessKey, kinds,
+    Event, FdKind, HashedFile, KindSet, L4Protocol, LINEAGE_DEPTH_MAX, NEW_NAME_KINDS,
+    ParameterValue, Process, ProcessKey, kinds,
 };
 use tiercel_detection::field::{EventView, FieldId, FieldRef, Fields as _, Value};
 use tiercel_linux::Persistence;
@@ -234,6 +234,7 @@ impl Recorder {
             kinds::EXECVE,
             kinds::PROCEXIT,
             kinds::CONNECT,
+            kinds::UPLOAD,
             kinds::LISTEN,
             kinds::DNS,
             kinds::OPEN,
@@ -384,6 +385,12 @@ impl Recorder {
                     server,
                     domain: socket?.remote_name.clone(),
                 })
+            }
+            kinds::UPLOAD => {
+                let ParameterValue::Unsigned(bytes) = event.parameters.first()?.value else {
+                    return None;
+                };
+                Some(Action::Upload(socket?.server()?, bytes))
             }
             kinds::LISTEN if succeeded => {
                 let local = socket?.local?;

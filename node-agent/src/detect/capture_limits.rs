@@ -175,6 +175,7 @@ impl Limit {
             | KernelEventData::Exit(_)
             | KernelEventData::Dup(_)
             | KernelEventData::Library(_)
+            | KernelEventData::Upload(_)
             | KernelEventData::Scalar(_)
             | KernelEventData::PathChange(_)
             | KernelEventData::Cgroup(_) => None,

@@ -15,6 +15,7 @@
 mod cgroups;
 mod datagrams;
 mod drops;
+mod effects;
 mod events;
 mod fork_storm;
 mod harness;

@@ -12,6 +12,9 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
     if id.is_changed_path() {
         return changed_path(view, id);
     }
+    if id == FieldId::FsChange {
+        return Some(Value::text(view.event.context.file_change?.name()));
+    }
     if id == FieldId::FsKey {
         return key(view);
     }
@@ -41,7 +44,8 @@ pub(super) fn value(view: EventView<'_>, id: FieldId) -> Option<Value<'_>> {
         FieldId::FsPathTarget => (source_and_target(kind)?.1, false),
         FieldId::FsPathTargetraw => (source_and_target(kind)?.1, true),
         // These were handled above.
-        FieldId::FsKey
+        FieldId::FsChange
+        | FieldId::FsKey
         | FieldId::FsNodePath
         | FieldId::FsPathWritten
         | FieldId::FsPathRemoved

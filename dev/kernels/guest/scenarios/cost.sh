@@ -5,7 +5,7 @@
 # The lower quartile is the cost to the caller. The mean includes the agent's own work, because there
 # is only one CPU. For Redis, both are the server's cost per request.
 
-readonly operations=(getppid open exec connect tcp udp io_uring)
+readonly operations=(getppid open exec connect request tcp udp io_uring)
 readonly duration_ms=160 redis_requests=10000
 # The mean depends on scheduling and on the Rust compiler, so its tolerance is wider.
 readonly quartile_tolerance_percent=10 mean_tolerance_percent=25

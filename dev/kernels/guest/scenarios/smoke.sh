@@ -18,7 +18,7 @@ config=$(jq '.linux.seccomp = {defaultAction: "SCMP_ACT_ALLOW",
 echo "$config" >"/containers/$loader/config.json"
 cp /usr/bin/true /dev/shm/dropped
 cp /usr/bin/true /root/backdoor
-touch /root/.bash_history
+touch /root/.bash_history /root/older
 busybox rmmod overlay # One of the attacks reloads this module.
 rm -f /etc/resolv.conf
 echo 'nameserver 127.0.0.1' >/etc/resolv.conf
@@ -42,6 +42,17 @@ attack 'Kernel module loaded by unexpected program' busybox insmod /overlay.ko
 # The connection fails because nothing is listening, but the attempt still triggers the rule.
 expect_alert 'Named connection' host 'busybox nc named.test 80'
 busybox nc named.test 80 2>/dev/null
+
+# This process is stopped until the alert has arrived, so its connection stays open.
+expect_alert 'Upload' host 'repeat tcp 2000'
+repeat tcp 2000 >/dev/null &
+sleep_1s
+kill -STOP $!
+wait_for_expected_alerts
+check "an open connection is measured" grep -q '"rule":"Upload"' "$results.alerts"
+kill -CONT $!
+
+attack 'File renamed over an older one' busybox sed -i s/a/b/ /root/older
 
 expect_alert "$shadow_rule" "${reader:0:12}" 'cat /etc/shadow'
 run_container "$reader"

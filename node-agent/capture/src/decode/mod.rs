@@ -13,7 +13,7 @@ use self::tail::{Tail, is_truncated};
 use self::text::empty;
 use super::kernel_event::{
     CgroupChange, Class, CodeFile, Dns, Dup, EntryPoint, ExeLocation, Exec, Exit, Fork,
-    KernelEvent, KernelEventData, Network, Open, PathCall, PathChange, Scalar,
+    KernelEvent, KernelEventData, Network, Open, PathCall, PathChange, Scalar, Upload,
 };
 use crate::syscall::syscall_kind;
 
@@ -47,6 +47,7 @@ pub(crate) fn kernel_event(bytes: &[u8]) -> Result<KernelEvent, DecodeError> {
         abi::RECORD_PATH_CHANGE => path_change(bytes),
         abi::RECORD_CGROUP => cgroup(bytes),
         abi::RECORD_DNS => dns(bytes),
+        abi::RECORD_UPLOAD => upload(bytes),
         other => return Err(DecodeError::UnknownKind(other)),
     }
     .ok_or(DecodeError::TooShort(bytes.len()))?;
@@ -239,6 +240,7 @@ fn path(bytes: &[u8]) -> Option<KernelEventData> {
         path_unreadable: (record.first.flags | record.second.flags) & abi::USER_PATH_UNREADABLE
             != 0,
         root: (record.root.length != 0).then(|| tail.path(record.root)),
+        had_target: record.had_target != 0,
     }))
 }
 
@@ -302,13 +304,23 @@ fn dns(bytes: &[u8]) -> Option<KernelEventData> {
     }))
 }
 
+fn upload(bytes: &[u8]) -> Option<KernelEventData> {
+    let record = abi::UploadRecord::read(bytes)?;
+    let tail = Tail::after::<abi::UploadRecord>(bytes);
+    Some(KernelEventData::Upload(Upload {
+        socket: tail.socket(&record.socket).unwrap_or_default(),
+        bytes: record.bytes,
+        is_open: record.is_open != 0,
+    }))
+}
+
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
 
     use super::*;
 
-    const KINDS: std::ops::RangeInclusive<u16> = 0..=abi::RECORD_LIBRARY + 1;
+    const KINDS: std::ops::RangeInclusive<u16> = 0..=abi::RECORD_UPLOAD + 1;
 
     proptest! {
         #[test]
@@ -327,11 +339,11 @@ mod tests {
         ) {
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = class;
-            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=abi::RECORD_LIBRARY).contains(&kind));
+            prop_assert_eq!(kernel_event(&bytes).is_ok(), (1..=abi::RECORD_UPLOAD).contains(&kind));
         }
 
         #[test]
-        fn truncated_records_do_not_panic(kind in 1..=abi::RECORD_LIBRARY, length in 0usize..300) {
+        fn truncated_records_do_not_panic(kind in 1..=abi::RECORD_UPLOAD, length in 0usize..300) {
             let mut bytes = vec![0xffu8; 300];
             bytes[48..50].copy_from_slice(&kind.to_ne_bytes());
             bytes[54] = abi::CLASS_BULK;

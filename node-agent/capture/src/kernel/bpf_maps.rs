@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use aya::Ebpf;
 use aya::maps::{Array, HashMap, MapData, MapError, PerCpuArray};
-use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters, DNS_COUNTERS_INDEX};
+use tiercel_ebpf::abi::{CallRow, CgroupAccount, ClassCounters, NETWORK_COUNTERS_INDEX};
 
 use super::cgroups::CgroupPaths;
 use super::filter_maps::FilterMaps;
@@ -111,14 +111,14 @@ impl BpfMaps {
     /// Reads the per-CPU counters and the counters for cgroups with drops.
     pub(super) fn drops(&mut self) -> Result<DropReport, BpfMapError> {
         let cpus = self.counters.get(&0, 0).map_err(map_error("counters"))?;
-        let dns_counters = self
+        let network_counters = self
             .counters
-            .get(&DNS_COUNTERS_INDEX, 0)
+            .get(&NETWORK_COUNTERS_INDEX, 0)
             .map_err(map_error("counters"))?;
         let classes: Vec<_> = (0..)
-            .zip(cpus.iter().zip(dns_counters.iter()))
-            .flat_map(|(cpu, (counters, dns_counters))| {
-                class_drops(cpu, &counters.0, &dns_counters.0)
+            .zip(cpus.iter().zip(network_counters.iter()))
+            .flat_map(|(cpu, (counters, network_counters))| {
+                class_drops(cpu, &counters.0, &network_counters.0)
             })
             .collect();
         let untracked = cpus.iter().map(|counters| counters.0.untracked).sum();
@@ -130,6 +130,10 @@ impl BpfMaps {
         let mut report = DropReport {
             classes,
             untracked,
+            unmeasured_connections: network_counters
+                .iter()
+                .map(|counters| counters.0.unmeasured_connections)
+                .sum(),
             filtered,
             ..DropReport::default()
         };
@@ -186,17 +190,17 @@ fn write_numbers(
 fn class_drops(
     cpu: u16,
     counters: &ClassCounters,
-    dns_counters: &ClassCounters,
+    network_counters: &ClassCounters,
 ) -> [ClassDrops; 3] {
     // Same order as the `CLASS_*` constants that index the counter arrays.
     let classes = [Class::Critical, Class::Normal, Class::Bulk];
     std::array::from_fn(|index| ClassDrops {
         class: classes[index],
         cpu,
-        captured: counters.captured[index] + dns_counters.captured[index],
-        dropped: counters.dropped[index] + dns_counters.dropped[index],
+        captured: counters.captured[index] + network_counters.captured[index],
+        dropped: counters.dropped[index] + network_counters.dropped[index],
         rate_limited: if classes[index] == Class::Bulk {
-            counters.rate_limited + dns_counters.rate_limited
+            counters.rate_limited + network_counters.rate_limited
         } else {
             0
         },

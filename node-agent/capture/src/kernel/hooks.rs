@@ -13,7 +13,9 @@ use std::os::fd::OwnedFd;
 use aya::maps::Map;
 use aya::programs::raw_trace_point::RawTracePointLinkId;
 use aya::programs::tp_btf::BtfTracePointLinkId;
-use aya::programs::{BtfTracePoint, FEntry, ProgramError, RawTracePoint};
+use aya::programs::{
+    BtfTracePoint, FEntry, ProgramError, RawTracePoint, RawTracePointRunOptions, TestRun as _,
+};
 use aya::{Btf, Ebpf};
 use aya_obj::btf::BtfKind;
 use ring::digest::{SHA256, digest};
@@ -33,6 +35,8 @@ use crate::{Backend, BpfObjects, CapabilityMatrix, Hook, HookState, Repair, Requ
 /// How many syscalls to list by name when explaining why a hook is needed. The total count is
 /// always shown.
 const LISTED_SYSCALLS_MAX: usize = 3;
+
+const POLL_PROGRAM: &str = "poll_connections";
 
 /// A feature that needs a hook.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -99,7 +103,9 @@ impl Feature {
             Self::Containers => Vec::new(),
             Self::Syscalls => rules_using(|_| true),
             Self::Paths => syscalls.rules_matching(|kinds| kinds.contains(kinds::ASYNCEVENT)),
-            Self::Connections => rules_using(Call::connects),
+            Self::Connections => syscalls.rules_matching(|used| {
+                used.contains(kinds::CONNECT) || used.contains(kinds::UPLOAD)
+            }),
             Self::IoUring => rules_using(Call::has_io_uring_equivalent),
         }
     }
@@ -237,7 +243,7 @@ const PROGRAMS: &[Program] = &[
         typed: "on_socket_state",
         raw: "raw_socket_state",
         tracepoint: "inet_sock_set_state",
-        purpose: "sockets passed to connect, even if the file descriptor is replaced",
+        purpose: "bytes sent on connections, and sockets whose file descriptor is replaced",
         feature: Feature::Connections,
     },
     Program {
@@ -492,6 +498,23 @@ impl Hooks {
             }
         }
         self.attach_where(|slot| slot.is_pending(syscalls), btf);
+
+        // Load this before the agent drops its capabilities. Each poll reports a failure.
+        drop(find_program(&mut self.object, POLL_PROGRAM).and_then(RawTracePoint::load));
+    }
+
+    /// Makes the kernel write a record for each open connection that has sent more data.
+    pub(super) fn poll_connections(&mut self) -> Result<(), ProgramError> {
+        let program = find_program::<RawTracePoint>(&mut self.object, POLL_PROGRAM)?;
+        let mut next_slot = 0;
+        loop {
+            let mut options = RawTracePointRunOptions::new();
+            options.args[0] = u64::from(next_slot);
+            next_slot = program.test_run(options)?.return_value;
+            if next_slot == 0 {
+                return Ok(());
+            }
+        }
     }
 
     /// Attaches any needed hooks that aren't attached yet. Failed hooks aren't retried.

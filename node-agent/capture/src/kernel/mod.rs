@@ -22,7 +22,7 @@ mod standby;
 
 use std::collections::BTreeSet;
 use std::os::fd::BorrowedFd;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use aya::maps::Map;
 use aya::{Btf, Ebpf, EbpfLoader};
@@ -59,6 +59,10 @@ const RING_BYTES_MAX: u32 = 1 << 30;
 /// How many events a cgroup may burst above its rate limit, enough for a build step or a package
 /// installation.
 const CGROUP_BURST_EVENTS: u64 = 1_000;
+
+/// How often to measure open connections. This is shorter than the time for which the process
+/// table keeps an exited process, which may have left its connection to a child.
+const CONNECTION_POLL_INTERVAL: Duration = Duration::from_millis(2_500);
 
 /// Maps that the agent writes to at run time. All others are frozen, with the possible exception of
 /// [`SCOPE_MAP`]. If another process modifies a writable map, [`Source::verify_hooks`] restores its
@@ -139,6 +143,7 @@ type OpenPerfEvents<'a> = dyn Fn() -> Result<PerfEvents, LosslessError> + Sync +
 pub struct KernelSource {
     ring_buffers: RingBuffers,
     poll_interval: PollInterval,
+    connections_polled_at: Instant,
     maps: BpfMaps,
     hooks: Hooks,
     lost_runs: LostRuns,
@@ -300,6 +305,7 @@ impl KernelSource {
         Ok(Self {
             ring_buffers: map_ring_buffers(ring_maps)?,
             poll_interval: PollInterval::default(),
+            connections_polled_at: Instant::now(),
             maps,
             hooks,
             lost_runs: LostRuns::default(),
@@ -445,6 +451,14 @@ impl Source for KernelSource {
     fn refresh(&mut self) {
         if let Err(error) = self.maps.filters.refresh() {
             tracing::error!(%error, "failed to refresh the BPF map of files referenced by rules");
+        }
+
+        if self.connections_polled_at.elapsed() >= CONNECTION_POLL_INTERVAL {
+            self.connections_polled_at = Instant::now();
+            if let Err(error) = self.hooks.poll_connections() {
+                let reason = format!("failed to measure open connections: {error}");
+                components().warn(Check::Capture, &reason, LOSS_WARNING_DURATION);
+            }
         }
     }
 

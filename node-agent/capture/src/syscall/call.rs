@@ -1059,6 +1059,7 @@ pub fn capturable_kinds() -> KindSet {
         kinds::ASYNCEVENT,
         kinds::DNS,
         kinds::DNS_QUERY,
+        kinds::UPLOAD,
     ];
     CALLS
         .iter()

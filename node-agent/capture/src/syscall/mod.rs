@@ -52,7 +52,9 @@ impl RequiredSyscalls {
         let compare_paths = required.contains(kinds::ASYNCEVENT);
 
         let is_required = |call: &Call| {
-            required.contains(call.kind) || compare_paths && call.has_compared_paths()
+            required.contains(call.kind)
+                || compare_paths && call.has_compared_paths()
+                || required.contains(kinds::UPLOAD) && call.connects()
         };
         let needs_syscalls = CALLS.iter().any(is_required);
         Self {

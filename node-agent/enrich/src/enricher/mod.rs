@@ -12,6 +12,7 @@ mod program;
 mod provenance;
 mod resync;
 mod state_update;
+mod upload;
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -37,6 +38,7 @@ use crate::accounts::name_service::NameService;
 use crate::accounts::{AccountScope, Accounts};
 use crate::containers::LookupCounts;
 use crate::dns::ObservedNames;
+use crate::file_changes::FileChanges;
 use crate::file_identity::FileIdentities;
 use crate::host::{Host, Snapshot};
 use crate::lookup::LookupBudget;
@@ -46,6 +48,7 @@ use crate::process::{ProcessInstance, ProcessTable};
 use crate::provenance::Downloads;
 use crate::recent::RecentMap;
 use crate::sockets::SocketTable;
+use crate::uploads::Uploads;
 use open_logins::OpenLogins;
 use provenance::ExecutableVersion;
 use resync::Resync;
@@ -144,6 +147,8 @@ pub struct Enricher {
     open_logins: OpenLogins,
     tracks_servers: bool,
     downloads: Option<Downloads>,
+    uploads: Uploads,
+    file_changes: Option<FileChanges>,
     /// Caches which program, if any, each executable is a copy of.
     copies: Option<RecentMap<ExecutableVersion, Option<Text>, 1024>>,
     host: Box<dyn Host>,
@@ -182,6 +187,8 @@ impl Enricher {
             open_logins: OpenLogins::default(),
             tracks_servers: false,
             downloads: None,
+            uploads: Uploads::default(),
+            file_changes: None,
             copies: None,
             host,
             options,
@@ -382,6 +389,10 @@ impl Enricher {
         }
 
         let id = ProcessInstance::new(kernel_event.pid, kernel_event.started_boot_ns);
+        if let KernelEventData::Upload(upload) = &kernel_event.data {
+            return self.handle_upload(id, upload, kernel_event);
+        }
+
         let timeouts_before = self.host.timeouts();
         self.ensure_process(id, kernel_event);
         self.update_state(id, kernel_event);
@@ -395,7 +406,13 @@ impl Enricher {
         });
 
         let mut event = self.build_event(id, kernel_event, dns);
+        let file_change = self.file_changes.as_mut().and_then(|changes| {
+            let alias = event.as_ref().and_then(|event| event.path_aliases.first());
+            let process = self.processes.get(id)?;
+            changes.observe(process, &kernel_event.data, alias, kernel_event.boot_ns)
+        });
         if let Some(event) = &mut event {
+            event.context.file_change = file_change;
             self.resolve_missing_names(id, event, kernel_event.boot_ns);
             event.context.download = download.map(Box::new);
 
@@ -483,7 +500,7 @@ impl Enricher {
 
         let lineage = self.processes.lineage(id);
         let mut path_aliases = Vec::new();
-        let mut payload = match &dns {
+        let payload = match &dns {
             Some(message) => parameters::dns(kind, message),
             None => {
                 self.build_payload(kind, &process, &lineage, kernel_event, &mut path_aliases)?
@@ -492,17 +509,31 @@ impl Enricher {
         if !is_required {
             return None;
         }
+
+        let mut event = self.assemble_event(kernel_event, payload, process, lineage);
+        event.dns = dns;
+        event.path_aliases = path_aliases;
+        if let (kinds::PTRACE, KernelEventData::Scalar(call)) = (kind, &kernel_event.data) {
+            let target = call.arguments[1].cast_signed();
+            event.context.is_tracing_fork = self.processes.has_fork(&event.process, target);
+        }
+        Some(event)
+    }
+
+    #[inline]
+    fn assemble_event(
+        &mut self,
+        kernel_event: &KernelEvent,
+        mut payload: EventPayload,
+        process: Arc<Process>,
+        lineage: Arc<[Arc<Process>]>,
+    ) -> Event {
         if let Some(fd) = &mut payload.fd {
             self.set_remote_name(fd, &process, kernel_event.boot_ns);
         }
 
         let time = Timestamp(self.boot_offset_ns.saturating_add(kernel_event.boot_ns));
-        let mut context = self.build_context(time, &process);
-        if let (kinds::PTRACE, KernelEventData::Scalar(call)) = (kind, &kernel_event.data) {
-            let target = call.arguments[1].cast_signed();
-            context.is_tracing_fork = self.processes.has_fork(&process, target);
-        }
-        Some(Event {
+        Event {
             number: self.counters.events,
             time,
             cpu: kernel_event.cpu,
@@ -511,16 +542,16 @@ impl Enricher {
             trust: trust(payload.trust, kernel_event),
             thread_id: i64::from(kernel_event.tid),
             virtual_thread_id: process_attributes::virtual_thread_id(&process, kernel_event),
+            context: self.build_context(time, &process),
             process,
             lineage,
             result: payload.result,
             parameters: payload.parameters,
             fd: payload.fd,
-            dns,
-            path_aliases,
-            context,
+            dns: None,
+            path_aliases: Vec::new(),
             capture_details: None,
-        })
+        }
     }
 
     /// Builds an event's context and records its timestamp. Timestamps from different CPUs can be
@@ -543,6 +574,7 @@ impl Enricher {
             is_tracing_fork: false,
             open_logins: self.open_logins.shared_session_addresses(process),
             download: None,
+            file_change: None,
         }
     }
 
@@ -622,7 +654,10 @@ impl Enricher {
             KernelEventData::Scalar(call) => parameters::scalar(kind, call, &mut context),
             KernelEventData::PathChange(change) => parameters::path_change(change),
             // Only malformed DNS packets reach this point.
-            KernelEventData::Cgroup(_) | KernelEventData::Library(_) | KernelEventData::Dns(_) => {
+            KernelEventData::Cgroup(_)
+            | KernelEventData::Library(_)
+            | KernelEventData::Upload(_)
+            | KernelEventData::Dns(_) => {
                 return None;
             }
         })
@@ -663,6 +698,7 @@ fn event_kind(data: &KernelEventData) -> Option<EventKind> {
         KernelEventData::PathChange(_) => Some(kinds::ASYNCEVENT),
         KernelEventData::Dns(packet) if packet.is_answer => Some(kinds::DNS),
         KernelEventData::Dns(_) => Some(kinds::DNS_QUERY),
+        KernelEventData::Upload(_) => Some(kinds::UPLOAD),
         KernelEventData::Cgroup(_) | KernelEventData::Library(_) => None,
     }
 }

@@ -39,6 +39,7 @@ impl Enricher {
             | KernelEventData::Scalar(_)
             | KernelEventData::PathChange(_)
             | KernelEventData::Cgroup(_)
+            | KernelEventData::Upload(_)
             | KernelEventData::Dns(_) => false,
         };
         if skip_lookup || self.processes.get(id).is_some() {

@@ -1,5 +1,5 @@
-//! Maintains the `proc.server.*` and `proc.download.*` fields and recognizes copied programs, but
-//! only while a rule needs them.
+//! Maintains the `proc.server.*`, `proc.download.*` and `fs.change` fields and recognizes copied
+//! programs, but only while a rule needs them.
 
 use std::sync::Arc;
 
@@ -26,6 +26,9 @@ impl Enricher {
     pub fn configure_provenance(&mut self, uses_field: impl Fn(fn(FieldId) -> bool) -> bool) {
         let downloads = self.downloads.take().unwrap_or_default();
         self.downloads = uses_field(FieldId::describes_download).then_some(downloads);
+
+        let changes = self.file_changes.take().unwrap_or_default();
+        self.file_changes = uses_field(|field| field == FieldId::FsChange).then_some(changes);
 
         let copies = self.copies.take().unwrap_or_default();
         self.copies = uses_field(|field| field == FieldId::ProcRealName).then_some(copies);

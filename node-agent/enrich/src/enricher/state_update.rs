@@ -38,7 +38,7 @@ impl Enricher {
             }
             // A DNS event carries the credentials that the process had when it chose the DNS
             // server. Those credentials may be stale, so don't copy them to the process.
-            KernelEventData::Dns(_) => return,
+            KernelEventData::Dns(_) | KernelEventData::Upload(_) => return,
             KernelEventData::Library(library) => self.check_library(id, library),
             KernelEventData::Fork(fork) => self.handle_fork(id, fork, kernel_event.boot_ns),
             KernelEventData::Network(call) => {

@@ -28,7 +28,7 @@ pub(super) use exit::exit;
 pub(crate) use files::anonymous_kind;
 pub(super) use fork::{fork, fork_flags};
 pub(super) use links::{path_aliases, pids_sharing_mounts, resolve_script_path};
-pub(super) use network::network;
+pub(super) use network::{network, upload};
 pub(super) use open::open;
 pub(super) use path::path_call;
 pub(super) use path_change::path_change;

@@ -14,6 +14,7 @@ use super::{
     no_descriptor, resolved_fd, signed, text_or_null, uint, unknown_descriptor, unsigned,
 };
 use crate::sockets::{self, AF_UNIX, SOCK_STREAM, SocketState};
+use crate::uploads::Amounts;
 
 /// The result of a `connect` that hasn't completed yet (`-EINPROGRESS`). The socket is treated as
 /// connected.
@@ -59,6 +60,26 @@ pub(crate) fn network(
         parameters,
         fd: Some(fd),
         trust,
+    }
+}
+
+/// Builds an `upload` event. It has no descriptor number, because the socket may be closed.
+pub(crate) fn upload(socket: &SocketObject, amounts: Amounts) -> EventPayload {
+    let state = SocketState {
+        role: Role::Client,
+        peer: connected_peer(socket),
+        connected: true,
+    };
+    EventPayload {
+        kind: kinds::UPLOAD,
+        result: None,
+        parameters: vec![
+            unsigned("bytes", amounts.bytes),
+            unsigned("total", amounts.total),
+            unsigned("tree_total", amounts.tree_total),
+        ],
+        fd: Some(sockets::descriptor(-1, socket, state)),
+        trust: Trust::Kernel,
     }
 }
 

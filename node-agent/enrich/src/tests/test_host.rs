@@ -291,6 +291,7 @@ pub(super) fn task_mut(kernel_event: &mut KernelEvent) -> &mut TaskIdentity {
         | KernelEventData::Scalar(_)
         | KernelEventData::PathChange(_)
         | KernelEventData::Dns(_)
+        | KernelEventData::Upload(_)
         | KernelEventData::Cgroup(_) => {
             panic!("not an exec or fork event")
         }
