@@ -364,6 +364,57 @@ fn bulk_temporary_files_are_counted_unless_they_matter() {
     }
 }
 
+/// Sends on a connection that ends, on one that stays open in a child, and over UDP.
+const UPLOADS: &str = "import os, socket, subprocess, sys, time
+closed, kept, udp = (('127.0.0.1', int(port)) for port in sys.argv[1:])
+subprocess.run(['/bin/true', 'alarm'])
+socket.create_connection(closed).sendall(bytes(2_000_000))
+datagrams = socket.socket(type=socket.SOCK_DGRAM)
+datagrams.connect(udp)
+datagrams.send(b'data')
+connection = socket.create_connection(kept)
+if not os.fork():
+    time.sleep(10)
+    connection.sendall(bytes(300_000))
+    time.sleep(60)";
+
+#[test]
+fn timeline_shows_how_much_was_sent_to_each_address() {
+    let Some(fleet) = Fleet::start("journal-uploads", 1) else {
+        return;
+    };
+    let [closed, kept] = [(); 2].map(|()| {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = listener.local_addr().unwrap();
+        std::thread::spawn(move || std::io::copy(&mut listener.accept()?.0, &mut std::io::sink()));
+        address
+    });
+    let web = fleet.start_node("web", 0, json!({}));
+    fleet.scratch.write("send.py", UPLOADS).unwrap();
+    let command = format!("python3 send.py {} {} 9", closed.port(), kept.port());
+    fleet.run(&web, &format!("{command} >/dev/null 2>&1"));
+    let id = fleet.wait_for_incident("web");
+
+    let expected = json!({ closed.to_string(): 2_000_000, kept.to_string(): 300_000 });
+    let measured_command = || {
+        let details = fleet
+            .cluster
+            .get(0, &format!("/api/v1/incidents/{id}"))
+            .ok()?;
+        let mut commands = details["activity"]["commands"].as_array()?.iter();
+        commands
+            .find(|command| command["bytes_sent"] == expected)
+            .cloned()
+    };
+    let command = wait_for("both uploads", TIMEOUT, measured_command).unwrap();
+    assert!(
+        command["connections"]
+            .as_array()
+            .unwrap()
+            .contains(&json!("127.0.0.1:9"))
+    );
+}
+
 #[test]
 fn journal_failure_is_reported_and_does_not_block_alerts() {
     let Some(fleet) = Fleet::start("journal-disk", 1) else {

@@ -115,6 +115,7 @@ pub(crate) fn find(
             | Kind::Exec
             | Kind::Exit
             | Kind::Connect
+            | Kind::Upload
             | Kind::Listen
             | Kind::Dns => None,
         };

@@ -147,7 +147,7 @@ impl<'a> Rows<'a> {
                 }
                 return;
             }
-            Kind::Connect => |command| &mut command.connections,
+            Kind::Connect | Kind::Upload => |command| &mut command.connections,
             Kind::Listen => |command| &mut command.listeners,
             Kind::Dns => |command| &mut command.domains,
             Kind::Write | Kind::TemporaryFiles => |command| &mut command.written,
@@ -155,7 +155,10 @@ impl<'a> Rows<'a> {
         };
 
         let relation = describe_relation(entry.relation());
-        let is_current = |row: &Row| !row.has_children && row.command.relation == relation;
+        // An upload is reported late, and belongs in the row that has its connection.
+        let is_upload = entry.kind() == Kind::Upload;
+        let is_current =
+            |row: &Row| (!row.has_children || is_upload) && row.command.relation == relation;
         let command = match latest_row.filter(|index| is_current(&self.rows[*index])) {
             Some(index) => &mut self.rows[index].command,
             None => {
@@ -170,6 +173,9 @@ impl<'a> Rows<'a> {
             0 => entry.target.clone(),
             count => format!("{}* ({count} deleted)", entry.target),
         };
+        if is_upload {
+            return add_bytes_sent(command, target, entry.bytes_sent);
+        }
         command.omitted += add_all(list(command), [target]);
         let ssh_connection = entry.outgoing_ssh_connection().map(ToString::to_string);
         command.omitted += add_all(&mut command.ssh_connections, ssh_connection);
@@ -303,9 +309,24 @@ fn add_all(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) -> u
     omitted
 }
 
+/// Keeps the addresses that received the most, even if other connections have filled their list.
+fn add_bytes_sent(command: &mut rest::Command, address: String, bytes: u64) {
+    let total = command.bytes_sent.entry(address).or_default();
+    *total = total.saturating_add(bytes);
+
+    if command.bytes_sent.len() > LIST_MAX
+        && let Some((smallest, _)) = command.bytes_sent.iter().min_by_key(|(_, bytes)| **bytes)
+    {
+        command.bytes_sent.remove(&smallest.clone());
+    }
+}
+
 /// Merges the findings, connections, listeners, domains and files from `other` into `command`.
 fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
+    for (address, bytes) in other.bytes_sent {
+        add_bytes_sent(command, address, bytes);
+    }
     command.omitted += other.omitted
         + add_all(&mut command.connections, other.connections)
         + add_all(&mut command.ssh_connections, other.ssh_connections)
@@ -526,7 +547,7 @@ mod tests {
                 bash []
                 cat /etc/shadow [0] wrote /tmp/loot; exit status 1
                 earlier bash [1] wrote /root/.ssh/authorized_keys
-                curl evil.test [] resolved evil.test; connected to 192.0.2.7:80
+                curl evil.test [] resolved evil.test; connected to 192.0.2.7:80 (not measured)
                 sh -c cd /tmp; id []
                 id []
             "#]],

@@ -93,6 +93,7 @@ impl Collector<'_> {
                 }
                 self.add_domain(&entry.resolution, program);
             }
+            Kind::Upload => self.add_upload(entry, program),
             Kind::Dns => self.add_domain(&entry.target, program),
             Kind::Gap
             | Kind::TemporaryFiles
@@ -102,6 +103,20 @@ impl Collector<'_> {
             | Kind::Listen
             | Kind::Write
             | Kind::ReadSecret => {}
+        }
+    }
+
+    fn add_upload(&mut self, entry: &JournalEntry, program: &str) {
+        let Ok(server) = entry.target.parse::<SocketAddr>() else {
+            return;
+        };
+        self.add_address(server.ip(), program);
+
+        let address = server.ip().to_canonical().to_string();
+        let mut indicators = self.indicators.iter_mut();
+        if let Some(indicator) = indicators.find(|indicator| indicator.value == address) {
+            let total = indicator.bytes_sent.get_or_insert(0);
+            *total = total.saturating_add(entry.bytes_sent);
         }
     }
 
@@ -197,6 +212,7 @@ impl Collector<'_> {
                 value: value.to_owned(),
                 source: source.to_owned(),
                 routine,
+                bytes_sent: None,
             });
         }
     }

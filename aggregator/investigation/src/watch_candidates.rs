@@ -144,6 +144,7 @@ mod tests {
                 value: value.to_owned(),
                 source: source.to_owned(),
                 routine: false,
+                bytes_sent: None,
             })),
             login: Some(("alice".to_owned(), "192.0.2.1".to_owned())),
             written_paths: ["/opt/netmon".to_owned()].into(),

@@ -17,6 +17,13 @@ export function count(value: number): string {
   return `${(value / unit).toFixed(value < 100 * unit ? 1 : 0)} ${name}`;
 }
 
+/** Describes an amount of uploaded data, such as `2.1 MB sent`. */
+export function sent(bytes: number): string {
+  const power = Math.min(Math.floor((String(bytes).length - 1) / 3), 3);
+  const amount = Math.floor((bytes * 10) / 1000 ** power) / 10;
+  return `${amount.toFixed(power && 1)} ${["B", "kB", "MB", "GB"][power]} sent`;
+}
+
 /** Formats a count with its noun, such as `1 alert` or `2 alerts`. */
 export function plural(value: number, noun: string): string {
   return `${count(value)} ${noun}${value === 1 ? "" : "s"}`;

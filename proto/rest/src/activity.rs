@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -131,6 +133,9 @@ pub struct Command {
     pub findings: Vec<usize>,
     /// Addresses and ports that the command connected to or tried to connect to.
     pub connections: Vec<String>,
+    /// Bytes sent over TCP, by address and port. A connection that is missing here wasn't measured,
+    /// as with UDP, or sent nothing. Each figure can lag behind by 5%.
+    pub bytes_sent: BTreeMap<String, u64>,
     /// The command's SSH connections, as `CLIENT->SERVER@UNIX_MILLIS`. Search the journals for one
     /// to find the login that it led to.
     pub ssh_connections: Vec<String>,
@@ -180,7 +185,7 @@ impl Command {
         let lists = [
             ("read", &self.secrets),
             ("resolved", &self.domains),
-            ("connected to", &self.connections),
+            ("connected to", &self.describe_connections()),
             ("opened SSH connection", &self.ssh_connections),
             ("listened on", &self.listeners),
             ("wrote", &self.written),
@@ -202,6 +207,29 @@ impl Command {
         details.extend(self.handoff.clone());
         details
     }
+
+    /// Lists each connection with the amount sent, such as `192.0.2.7:80 (2.1 MB sent)`.
+    fn describe_connections(&self) -> Vec<String> {
+        let unlisted = self
+            .bytes_sent
+            .keys()
+            .filter(|address| !self.connections.contains(address));
+        let addresses = self.connections.iter().chain(unlisted);
+        addresses
+            .map(|address| match self.bytes_sent.get(address) {
+                Some(bytes) => format!("{address} ({})", describe_sent(*bytes)),
+                None => format!("{address} (not measured)"),
+            })
+            .collect()
+    }
+}
+
+fn describe_sent(bytes: u64) -> String {
+    let units = [(1_000_000_000, "GB"), (1_000_000, "MB"), (1_000, "kB")];
+    match units.into_iter().find(|(size, _)| bytes >= *size) {
+        Some((size, unit)) => format!("{}.{} {unit} sent", bytes / size, bytes % size * 10 / size),
+        None => format!("{bytes} B sent"),
+    }
 }
 
 /// A hash, domain, URL or address found in an incident's activity.
@@ -217,6 +245,19 @@ pub struct Indicator {
     /// Whether the value is likely to appear on every host, such as the hash of `cat` or a loopback
     /// address.
     pub routine: bool,
+    /// For an address, the bytes that the incident's processes sent there over TCP, if any were
+    /// measured.
+    pub bytes_sent: Option<u64>,
+}
+
+impl Indicator {
+    /// Returns the source, and the amount sent if it's known.
+    pub fn details(&self) -> String {
+        match self.bytes_sent {
+            Some(bytes) => format!("{}, {}", self.source, describe_sent(bytes)),
+            None => self.source.clone(),
+        }
+    }
 }
 
 string_enum! {

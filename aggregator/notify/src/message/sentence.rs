@@ -359,6 +359,14 @@ fn describe_download(alert: &Alert, commands: &BTreeSet<&str>) -> Option<(Action
 }
 
 fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
+    if let Some(change) = alert.text("fs.change") {
+        let verb = if change == "removed" {
+            "removed"
+        } else {
+            "replaced"
+        };
+        return Some((ActionKind::Change, format!("{verb} older files")));
+    }
     if let Some(path) = alert.text("fs.path.written") {
         let phrase = if path.starts_with("/var/spool/cron/") {
             "changed a scheduled job".to_owned()
@@ -374,6 +382,13 @@ fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
     let object = alert.object()?;
     if object.starts_with('/') {
         return Some((ActionKind::Access, format!("accessed {}", quote(object))));
+    }
+
+    if alert.field("evt.rawarg.tree_total").is_some() {
+        return Some((
+            ActionKind::Connection,
+            format!("uploaded data to {}", quote(object)),
+        ));
     }
 
     // The object is the server's end, and few alerts say which side opened the connection.

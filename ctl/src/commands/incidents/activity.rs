@@ -110,7 +110,9 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
     let mut lines = Vec::from_iter(notable.map(|indicator| {
         format!(
             "{:7}  {}  ({})",
-            indicator.kind, indicator.value, indicator.source
+            indicator.kind,
+            indicator.value,
+            indicator.details()
         )
     }));
 

@@ -211,7 +211,7 @@ fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
                 "- {} {} ({})",
                 indicator.kind,
                 escape(&indicator.value),
-                escape(&indicator.source)
+                escape(&indicator.details())
             )
         })
         .collect()

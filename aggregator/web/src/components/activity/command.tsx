@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { inContainer } from "../../api/activity";
 import { can } from "../../api/session";
 import type { Command } from "../../api/types";
-import { clockOrDateTime, count, sanitize } from "../../format";
+import { clockOrDateTime, count, sanitize, sent } from "../../format";
 import { href, link } from "../../url";
 
 /** Commands and lists are truncated to this length, which is roughly three lines. */
@@ -55,12 +55,20 @@ function TruncatedText({ text, title }: { text: string; title?: string }) {
   );
 }
 
+function describeConnections({ connections, bytes_sent }: Command): string[] {
+  const measured = new Map(Object.entries(bytes_sent));
+  return [...new Set([...connections, ...measured.keys()])].map((address) => {
+    const bytes = measured.get(address);
+    return `${address} (${bytes === undefined ? "not measured" : sent(bytes)})`;
+  });
+}
+
 /** The files, domains and addresses that a command accessed. */
 function Effects({ command }: { command: Command }) {
   const lists = [
     ["read", command.secrets],
     ["resolved", command.domains],
-    ["connected to", command.connections],
+    ["connected to", describeConnections(command)],
     ["listened on", command.listeners],
     ["wrote", command.written],
   ] as const;

@@ -4,7 +4,7 @@ import { inContainer, postActivity, type Reply } from "../../api/activity";
 import { can, missingPermission } from "../../api/session";
 import type { ActivitySearch, CleanupItem, Indicator } from "../../api/types";
 import { JournalResults } from "../../components/activity/journal-results";
-import { plural, sanitize } from "../../format";
+import { plural, sanitize, sent } from "../../format";
 
 const INDICATOR_LABELS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
 
@@ -55,7 +55,9 @@ export function Indicators({ indicators }: { indicators: Indicator[] }) {
   );
 }
 
-function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indicator }) {
+function IndicatorRow({ indicator }: { indicator: Indicator }) {
+  const { kind, value, source, bytes_sent } = indicator;
+  const details = bytes_sent ? `${source}, ${sent(bytes_sent)}` : source;
   const [reply, setReply] = useState<Reply<ActivitySearch> | null>(null);
   const isSearching = reply !== null && !reply.value && !reply.error;
 
@@ -68,7 +70,7 @@ function IndicatorRow({ indicator: { kind, value, source } }: { indicator: Indic
     <div>
       <dt>{INDICATOR_LABELS[kind]}</dt>
       <dd>
-        <code>{sanitize(value)}</code> <span class="dim">{sanitize(source)}</span>{" "}
+        <code>{sanitize(value)}</code> <span class="dim">{sanitize(details)}</span>{" "}
         <span class="actions">
           <button type="button" class="link" onClick={() => navigator.clipboard.writeText(value)}>
             Copy
