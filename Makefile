@@ -177,6 +177,7 @@ test-workloads: ## check that benign workloads on disposable hosts cause no fals
 	$(CARGO) build --locked --profile measure -p tiercel-agent
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/workloads.py $(addprefix --minutes ,$(MINUTES))
 	dev/as-root.sh /usr/bin/python3 -B dev/detection/takeovers.py
+	dev/as-root.sh /usr/bin/python3 -B dev/detection/data.py
 
 test-disguises: ## check that attacks still notify when they pose as trusted programs (uses sudo)
 	@dev/setup.sh detection

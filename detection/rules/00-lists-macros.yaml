@@ -259,6 +259,10 @@
 - list: expected_interpreter_ports
   items: [80, 443, 3000, 3001, 4000, 5000, 5001, 8000, 8001, 8008, 8080, 8081, 8082, 8088, 8090, 8443, 8888, 9000, 9090, 9091, 9100]
 
+# An upload to one of these ports may be leaving your network, even if its address is private.
+- list: proxy_ports
+  items: [1080, 3128, 8118, 9050]
+
 - list: mining_pool_ports
   items: [3333, 4444, 5555, 5556, 7777, 9999, 14433, 14444, 20535, 45560, 45700]
 
@@ -318,6 +322,13 @@
 
 - macro: public_connection_opened
   condition: (connection_opened and not fd.sport = 53 and has_public_destination and not fd.snet in (expected_outbound_networks))
+
+- macro: data_left_network
+  condition: (evt.type = upload and (has_public_destination or fd.sport in (proxy_ports)) and not fd.snet in (expected_outbound_networks))
+
+# Far more than requests and handshakes take. A tree's total catches an upload that is split over many commands.
+- macro: sizable_upload
+  condition: (data_left_network and (evt.rawarg.total >= 200000 or evt.rawarg.tree_total >= 1000000))
 
 # With TCP Fast Open, the first send establishes the connection.
 - macro: address_changed

@@ -139,6 +139,9 @@
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: php, proc.server.role: command}
       - {evt.type: openat, evt.is_open_read: true, fd.typechar: f, fd.name: /srv/shop/.env, proc.name: cat}
 
+- macro: is_unexpected_credential_reader
+  condition: (proc.real_name in (file_readers, shells, file_transfer_tools, sftp-server) or proc.exepath pmatch (temp_directories))
+
 - rule: User keys or cloud credentials read by unexpected program
   desc: >
     A user's private key, cloud credentials or kubeconfig were read by a shell utility, file transfer tool or program in
@@ -148,7 +151,7 @@
     credentials.
   condition: >
     file_opened_for_reading and user_credential_file
-    and (proc.real_name in (file_readers, shells, file_transfer_tools, sftp-server) or proc.exepath pmatch (temp_directories))
+    and is_unexpected_credential_reader
     and not fd.name endswith .pub
     and not (fd.name endswith /.netrc and proc.real_name in (download_tools) and is_system_program and not proc.args contains anyof (.netrc, '.{', '.['))
     and not run_by_trusted_automation and not is_backup_or_audit

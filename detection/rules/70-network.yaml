@@ -286,3 +286,23 @@
     quiet:
       - {evt.type: execve, proc.name: cat, proc.args: '', proc.stdin.type: file, proc.stdin.name: /dev/null, proc.stdout.type: ipv4}
       - {evt.type: execve, proc.name: cat, proc.args: '/srv/shop.sql', proc.stdout.type: pipe}
+
+- rule: Data uploaded by a network service's command
+  desc: >
+    A service that accepts connections ran a command, which sent a sizable amount of data to a public address or a proxy.
+    Attackers copy databases and files out this way.
+    False positives: backups and deployments that are started through a web interface. Add their destinations to
+    expected_outbound_networks.
+    What to do: find out who owns the address. The incident's timeline shows how much was sent.
+  condition: sizable_upload and is_service_command and not is_backup_or_audit
+  output: Data uploaded by a network service's command | server=%fd.sip port=%fd.sport domain=%fd.sip.name bytes=%evt.rawarg.total tree_bytes=%evt.rawarg.tree_total user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  priority: WARNING
+  tags: [host, container, network, mitre_exfiltration, T1041, T1048]
+  examples:
+    fires:
+      - {evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000, proc.server.role: command}
+      - {evt.type: upload, fd.snet: 10.0.0.7, fd.sport: 3128, evt.rawarg.total: 9000, evt.rawarg.tree_total: 2000000, proc.server.role: command}
+    quiet:
+      - {evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 9000, evt.rawarg.tree_total: 9000, proc.server.role: command}
+      - {evt.type: upload, fd.snet: 10.0.0.7, fd.sport: 5432, evt.rawarg.total: 2000000, proc.server.role: command}
+      - {evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000, proc.server.role: server}

