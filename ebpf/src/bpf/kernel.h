@@ -458,6 +458,7 @@ struct sock {
 
 struct tcp_sock {
 	u64 bytes_sent;
+	u64 bytes_retrans;
 	u64 bytes_acked;
 };
 

@@ -94,9 +94,10 @@ static __always_inline void track_connection(struct sock *sock, u32 pid)
 /* Returns the number of payload bytes that the peer has acknowledged, plus one for the SYN. */
 static __always_inline u64 delivered_bytes(struct tcp_sock *sock)
 {
-	u64 acked = BPF_CORE_READ(sock, bytes_acked), sent = BPF_CORE_READ(sock, bytes_sent) + 1;
+	u64 sent = BPF_CORE_READ(sock, bytes_sent) - BPF_CORE_READ(sock, bytes_retrans) + 1;
+	u64 acked = BPF_CORE_READ(sock, bytes_acked);
 
-	/* The first also counts the FIN, and the second counts retransmissions. */
+	/* The FIN is acknowledged as another byte. */
 	return acked < sent ? acked : sent;
 }
 

@@ -84,6 +84,10 @@ impl FileChanges {
         alias: Option<&PathAlias>,
         now_ns: u64,
     ) -> Option<FileChange> {
+        #[expect(
+            clippy::wildcard_enum_match_arm,
+            reason = "other events change no file"
+        )]
         match data {
             KernelEventData::Open(open) if writes_data(open) => {
                 let path = &open.file.as_ref()?.path;
@@ -166,7 +170,12 @@ impl Call<'_> {
                 self.run().restored += 1;
                 Some(FileChange::Rewritten)
             }
-            _ => self.add_name(path),
+            State::Older
+            | State::Created
+            | State::HasSuccessor
+            | State::Linked
+            | State::Renamed
+            | State::Rewritten => self.add_name(path),
         }
     }
 
@@ -195,7 +204,11 @@ impl Call<'_> {
         let change = match self.state(path) {
             State::Created | State::Rewritten => return None,
             State::Renamed => FileChange::Replaced,
-            _ => FileChange::Rewritten,
+            State::Older
+            | State::HasSuccessor
+            | State::Linked
+            | State::Removed
+            | State::Replaced => FileChange::Rewritten,
         };
         self.set(path, State::Rewritten);
         Some(change)
@@ -263,25 +276,23 @@ impl Call<'_> {
     }
 
     fn rename(&mut self, old: &str, new: &str, had_target: bool) -> Option<FileChange> {
-        match self.state(old) {
-            State::Created => {
-                self.update_new_files(old, |count| count.saturating_sub(1));
-                if had_target {
-                    self.write(new)
-                } else {
-                    self.create(new)
-                }
-            }
-            State::Rewritten if split(old).1 != split(new).1 => {
-                self.set(new, State::Created);
-                Some(FileChange::Replaced)
-            }
-            _ => {
-                self.set_removed(old);
-                self.set(new, State::Renamed);
-                None
-            }
+        let state = self.state(old);
+        if state == State::Created {
+            self.update_new_files(old, |count| count.saturating_sub(1));
+            return if had_target {
+                self.write(new)
+            } else {
+                self.create(new)
+            };
         }
+        if state == State::Rewritten && split(old).1 != split(new).1 {
+            self.set(new, State::Created);
+            return Some(FileChange::Replaced);
+        }
+
+        self.set_removed(old);
+        self.set(new, State::Renamed);
+        None
     }
 
     fn exchange(&mut self, first: &str, second: &str) -> Option<FileChange> {
