@@ -444,7 +444,8 @@
 - macro: older_file_changed
   condition: >
     ((file_written_or_replaced or file_removed) and fs.change exists
-     and not is_declared_automation and not is_backup_or_audit and not is_build and not is_build_account and not run_by_maintenance_script)
+     and not is_declared_automation and not is_backup_or_audit and not is_build and not is_build_account
+     and not is_container_runtime and not run_by_maintenance_script)
 
 - correlation: Many files replaced
   desc: >
