@@ -124,7 +124,15 @@ fn process_names_fit_in_15_bytes() {
 }
 
 /// Syscall rules that no attack suite triggers.
-const RULES_WITHOUT_A_STEP: [&str; 10] = [
+const RULES_WITHOUT_A_STEP: [&str; 17] = [
+    // These need older files, separate origins and a public server. See dev/detection/data.py.
+    "Data uploaded after an alert",
+    "Data uploaded by a network service's command",
+    "Data uploaded from a session",
+    "Many files removed or rewritten",
+    "Many files replaced",
+    "Many files rewritten by unexpected program",
+    "SSH login after a private key was read",
     // These rules have their own tests in this file.
     PRIVILEGED_CONTAINER,
     PATH_CHANGED,
