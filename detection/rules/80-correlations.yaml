@@ -149,7 +149,7 @@
         - {evt.type: connect, evt.rawres: 0, fd.typechar: '4', fd.snet: 203.0.113.9, proc.name: curl, proc.args: 203.0.113.9, proc.tree: a}
 
 # Scheduled backups read keys and use SSH every night, and already warn about the first.
-- correlation: SSH login after a private key was read
+- correlation: SSH connection after a private key was read
   desc: >
     A program other than an SSH client read a private key, and then the same login, service or container connected to
     another host over SSH. This is how attackers move on with a stolen key.
@@ -163,7 +163,7 @@
         and not origin.kind = job and not run_by_trusted_automation and not is_backup_or_audit
     - condition: >
         connection_opened and (fd.sport = 22 or proc.real_name = ssh) and fd.l4proto = tcp and not fd.sip in ("127.0.0.1", "::1")
-  output: SSH login after a private key was read | file=%step1.fd.name reader=%step1.proc.cmdline server=%fd.sip port=%fd.sport domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
+  output: SSH connection after a private key was read | file=%step1.fd.name reader=%step1.proc.cmdline server=%fd.sip port=%fd.sport domain=%fd.sip.name user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: ERROR
   tags: [host, container, network, mitre_lateral_movement, T1021.004]
   examples:

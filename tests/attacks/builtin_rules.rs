@@ -132,7 +132,7 @@ const RULES_WITHOUT_A_STEP: [&str; 17] = [
     "Many files removed or rewritten",
     "Many files replaced",
     "Many files rewritten by unexpected program",
-    "SSH login after a private key was read",
+    "SSH connection after a private key was read",
     // These rules have their own tests in this file.
     PRIVILEGED_CONTAINER,
     PATH_CHANGED,
