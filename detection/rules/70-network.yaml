@@ -297,7 +297,7 @@
   condition: sizable_upload and is_service_command and not is_backup_or_audit
   output: Data uploaded by a network service's command | server=%fd.sip port=%fd.sport domain=%fd.sip.name bytes=%evt.rawarg.total tree_bytes=%evt.rawarg.tree_total user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
-  tags: [host, container, network, mitre_exfiltration, T1041, T1048]
+  tags: [host, container, network, upload, mitre_exfiltration, T1041, T1048]
   examples:
     fires:
       - {evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000, proc.server.role: command}

@@ -823,7 +823,7 @@
       count: 1
   output: Data uploaded from a session | server=%fd.sip port=%fd.sport domain=%fd.sip.name bytes=%evt.rawarg.total tree_bytes=%evt.rawarg.tree_total user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: NOTICE
-  tags: [host, container, network, mitre_exfiltration, T1030, T1048]
+  tags: [host, container, network, upload, mitre_exfiltration, T1030, T1048]
   examples:
     fires:
       - - {evt.type: upload, fd.sip: 203.0.113.9, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000, origin.kind: login, origin.key: a}

@@ -147,17 +147,19 @@
   within: 1h
   by: [origin.key]
   steps:
-    - condition: alert_is_evidence and alert.priority != Notice and not alert.rule startswith "Data uploaded"
+    - condition: alert_is_evidence and alert.priority != Notice and not alert.tags intersects (upload)
     - condition: sizable_upload and not is_service_command and not is_declared_automation and not is_backup_or_audit
   output: Data uploaded after an alert | alert=%step1.alert.rule server=%fd.sip port=%fd.sport domain=%fd.sip.name bytes=%evt.rawarg.total tree_bytes=%evt.rawarg.tree_total user=%user.name uid=%user.uid login=%user.loginname loginuid=%user.loginuid program=%proc.name command=%proc.cmdline pid=%proc.pid exe=%proc.exepath cwd=%proc.cwd tty=%proc.tty parent=%proc.pname gparent=%proc.aname[2]
   priority: WARNING
-  tags: [host, container, network, mitre_exfiltration, T1041, T1048]
+  tags: [host, container, network, upload, mitre_exfiltration, T1041, T1048]
   examples:
     fires:
       - - {origin.key: a, alert.rule: Keys, alert.priority: Warning}
         - {origin.key: a, evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000}
     quiet:
       - - {origin.key: a, alert.rule: Cron, alert.priority: Notice}
+        - {origin.key: a, evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000}
+      - - {origin.key: a, alert.rule: Backup, alert.priority: Warning, alert.tags: [upload]}
         - {origin.key: a, evt.type: upload, fd.snet: 203.0.113.9, evt.rawarg.total: 2000000}
 
 # A restart is the expected next step after a change to the agent's configuration, which has an alert of its own.

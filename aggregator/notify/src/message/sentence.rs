@@ -360,10 +360,10 @@ fn describe_download(alert: &Alert, commands: &BTreeSet<&str>) -> Option<(Action
 
 fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
     if let Some(change) = alert.text("fs.change") {
-        let verb = if change == "removed" {
-            "removed"
-        } else {
-            "replaced"
+        let verb = match change {
+            "rewritten" => "rewrote",
+            "replaced" => "replaced",
+            _ => "removed",
         };
         return Some((ActionKind::Change, format!("{verb} older files")));
     }
@@ -384,7 +384,7 @@ fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
         return Some((ActionKind::Access, format!("accessed {}", quote(object))));
     }
 
-    if alert.field("evt.rawarg.tree_total").is_some() {
+    if alert.tags.iter().any(|tag| &**tag == "upload") {
         return Some((
             ActionKind::Connection,
             format!("uploaded data to {}", quote(object)),
@@ -556,6 +556,14 @@ mod tests {
             &[in_pod(escape), in_pod(write)],
             "A pod of shop/cart escaped to node db-1 and changed /etc/cron.d/x on node db-1.",
         );
+    }
+
+    #[test]
+    fn says_what_happened_to_older_files() {
+        for (change, verb) in [("rewritten", "rewrote"), ("replaced", "replaced")] {
+            let expected = format!("A process on db-1 {verb} older files.");
+            check("syscall", &[json!({"fs.change": change})], &expected);
+        }
     }
 
     #[test]
