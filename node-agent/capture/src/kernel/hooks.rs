@@ -499,8 +499,11 @@ impl Hooks {
         }
         self.attach_where(|slot| slot.is_pending(syscalls), btf);
 
-        // Load this before the agent drops its capabilities. Each poll reports a failure.
-        drop(find_program(&mut self.object, POLL_PROGRAM).and_then(RawTracePoint::load));
+        // Load this before the agent drops its capabilities. If that fails, so does every poll.
+        let poll_program = find_program(&mut self.object, POLL_PROGRAM);
+        if let Err(error) = poll_program.and_then(RawTracePoint::load) {
+            tracing::error!(%error, "failed to load the program that measures open connections");
+        }
     }
 
     /// Makes the kernel write a record for each open connection that has sent more data.
