@@ -60,7 +60,12 @@ static __always_inline struct connection *connection_at(u32 index)
 	return bpf_map_lookup_elem(&connections, &index);
 }
 
-/* Makes the current process the owner of a socket that is starting to connect. */
+/*
+ * Makes the current process the owner of a socket that is starting to connect.
+ *
+ * Linux 5.10 has no compare-and-swap for BPF. If two CPUs claim the same slot within a few
+ * instructions, one of the connections isn't measured. Processes can't choose their slots.
+ */
 static __always_inline void track_connection(struct sock *sock, u32 pid)
 {
 	u32 first = first_slot((u64)sock);

@@ -64,7 +64,8 @@ struct Removal {
     stem: Key,
 }
 
-/// A forgotten file is older, so a flood can't hide a change.
+/// A forgotten file is older, so a change is still reported after a flood, although a replacement
+/// may then look like a removal.
 #[derive(Debug, Default)]
 pub(crate) struct FileChanges {
     /// Each state, with the second in which it was set. Takes about a megabyte.

@@ -1,8 +1,7 @@
 //! Incident activity, running processes and journal searches.
 
-use std::fmt;
-
 use std::collections::BTreeMap;
+use std::fmt;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
