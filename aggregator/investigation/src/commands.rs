@@ -309,14 +309,18 @@ fn add_all(list: &mut Vec<String>, items: impl IntoIterator<Item = String>) -> u
     omitted
 }
 
-/// Keeps the addresses that received the most, even if other connections have filled their list.
+/// Keeps the figure of every listed connection. Of the connections that were counted as omitted, it
+/// keeps those that received the most.
 fn add_bytes_sent(command: &mut rest::Command, address: String, bytes: u64) {
     let total = command.bytes_sent.entry(address).or_default();
     *total = total.saturating_add(bytes);
+    if command.bytes_sent.len() <= 2 * LIST_MAX {
+        return;
+    }
 
-    if command.bytes_sent.len() > LIST_MAX
-        && let Some((smallest, _)) = command.bytes_sent.iter().min_by_key(|(_, bytes)| **bytes)
-    {
+    let figures = command.bytes_sent.iter();
+    let unlisted = figures.filter(|(address, _)| !command.connections.contains(address));
+    if let Some((smallest, _)) = unlisted.min_by_key(|(_, bytes)| **bytes) {
         command.bytes_sent.remove(&smallest.clone());
     }
 }
@@ -324,9 +328,6 @@ fn add_bytes_sent(command: &mut rest::Command, address: String, bytes: u64) {
 /// Merges the findings, connections, listeners, domains and files from `other` into `command`.
 fn merge(command: &mut rest::Command, other: rest::Command) {
     add_findings(&mut command.findings, other.findings);
-    for (address, bytes) in other.bytes_sent {
-        add_bytes_sent(command, address, bytes);
-    }
     command.omitted += other.omitted
         + add_all(&mut command.connections, other.connections)
         + add_all(&mut command.ssh_connections, other.ssh_connections)
@@ -334,6 +335,9 @@ fn merge(command: &mut rest::Command, other: rest::Command) {
         + add_all(&mut command.domains, other.domains)
         + add_all(&mut command.written, other.written)
         + add_all(&mut command.secrets, other.secrets);
+    for (address, bytes) in other.bytes_sent {
+        add_bytes_sent(command, address, bytes);
+    }
 }
 
 /// Appends new findings. Unlike a command's other lists, this one is unbounded so that no finding
@@ -606,5 +610,19 @@ mod tests {
                 id [2]
             "#]],
         );
+    }
+
+    #[test]
+    fn large_uploads_elsewhere_do_not_displace_a_listed_figure() {
+        let mut command = rest::Command::default();
+        command.connections.push("192.0.2.7:80".to_owned());
+        add_bytes_sent(&mut command, "192.0.2.7:80".to_owned(), 1);
+        for port in 1_000..1_100 {
+            add_bytes_sent(&mut command, format!("192.0.2.8:{port}"), port);
+        }
+
+        assert_eq!(command.bytes_sent.len(), 2 * LIST_MAX);
+        assert_eq!(command.bytes_sent["192.0.2.7:80"], 1);
+        assert_eq!(command.bytes_sent["192.0.2.8:1099"], 1_099);
     }
 }
