@@ -44,7 +44,8 @@
     One login, job, service or container raised an error for running code from outside, and also installed a backdoor,
     took secrets, moved to another host or did damage.
     False positives: an administrator who runs a downloaded program and edits a crontab within the same hour.
-    What to do: review the two alerts that this one names. Unless you can explain both, stop the processes.
+    What to do: unless you can explain where the code came from and what it did, kill the processes, remove what they
+    installed, and rotate the secrets that they read.
   within: 1h
   by: [origin.key]
   ordered: false
@@ -69,8 +70,8 @@
     One login, job, service or container raised a warning for running code from outside, took secrets or moved to
     another host, and set up persistence. Together, these are the stages of an intrusion.
     False positives: an administrator who runs a downloaded installer and reads a secret within the same hour.
-    What to do: review the three alerts that this one names. Unless you can explain them, stop the processes and rotate
-    the secrets that they could read.
+    What to do: unless you can explain all three steps, kill the processes, remove what they installed, and rotate the
+    secrets that they could read.
   within: 1h
   by: [origin.key]
   ordered: false
@@ -96,7 +97,7 @@
     A service that accepts connections ran a command that may have been injected, and also raised a warning for
     something other than looking around. Unlike an administrator, a service rarely has a reason to do both.
     False positives: control panels, web terminals, and build servers that you haven't declared.
-    What to do: review the two alerts that this one names, and find the requests in the service's log.
+    What to do: find the requests in the service's log, kill the commands that they started, and fix or block the way in.
   within: 1h
   by: [origin.key]
   ordered: false
@@ -119,7 +120,7 @@
     One login, job, service or container raised notices from three different rules. Each is common on its own, but they
     rarely occur together.
     False positives: troubleshooting with debuggers and network tools.
-    What to do: review the three alerts that this one names, and ask the origin's owner about them.
+    What to do: ask the owner of the login, job, service or container what it was doing.
   within: 15m
   by: [origin.key]
   ordered: false

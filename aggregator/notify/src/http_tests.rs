@@ -354,6 +354,7 @@ async fn sends_request_on_resolve(receivers: &Receivers, server: &TestServer) ->
     let event = NotificationEvent::Resolved {
         by: "ada".into(),
         note: "".into(),
+        classification: None,
     };
     server.requests.lock().unwrap().clear();
     // Response handling is covered by the preset tests.

@@ -278,6 +278,7 @@ async fn send_without_opening_page(
         event: NotificationEvent::Resolved {
             by: "Tiercel".into(),
             note: "the receiver was removed".into(),
+            classification: None,
         },
         reference,
         ..notification.clone()

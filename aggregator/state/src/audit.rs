@@ -70,12 +70,14 @@ impl Author {
 }
 
 impl fmt::Display for Author {
-    /// Writes the name and, except for certificates and users, the kind of author, as in
+    /// Writes the name and, except for certificates, users and links, the kind of author, as in
     /// `token ci`. Names can't contain spaces, so a token can't be mistaken for a user.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.kind {
-            AuthorKind::Certificate | AuthorKind::User => formatter.write_str(&self.name),
-            AuthorKind::Token | AuthorKind::Member | AuthorKind::Agent | AuthorKind::Link => {
+            AuthorKind::Certificate | AuthorKind::User | AuthorKind::Link => {
+                formatter.write_str(&self.name)
+            }
+            AuthorKind::Token | AuthorKind::Member | AuthorKind::Agent => {
                 write!(formatter, "{} {}", self.kind.name(), self.name)
             }
             AuthorKind::PagerDuty => write!(formatter, "{} (PagerDuty)", self.name),

@@ -88,7 +88,11 @@ pub enum NotificationEvent {
     /// None of the message's incidents is open, and `by` acknowledged the last one.
     Acknowledged { by: Text, note: Text },
     /// All of the message's incidents are resolved, and `by` resolved the last one.
-    Resolved { by: Text, note: Text },
+    Resolved {
+        by: Text,
+        note: Text,
+        classification: Option<Classification>,
+    },
     /// All of the message's incidents are closed, and at least one expired without being resolved.
     Expired,
     /// An incident's status, assignee or classification changed. Only subscribers get this event.
@@ -128,7 +132,11 @@ impl NotificationEvent {
             IncidentStatus::Open => Self::Open,
             IncidentStatus::Acknowledged => Self::Acknowledged { by, note },
             IncidentStatus::Expired => Self::Expired,
-            IncidentStatus::Resolved => Self::Resolved { by, note },
+            IncidentStatus::Resolved => Self::Resolved {
+                by,
+                note,
+                classification: incident.classification,
+            },
         }
     }
 

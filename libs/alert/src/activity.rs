@@ -33,15 +33,44 @@ impl Alert {
                 format!("{command} → {object}")
             }
             (Some(text), _) | (None, Some(text)) => text.to_owned(),
-            (None, None) => {
+            (None, None) => self.indirect_activity().unwrap_or_else(|| {
                 let message = self.message();
                 message
                     .strip_prefix(&*self.rule)
                     .and_then(|rest| rest.strip_prefix(" | "))
                     .unwrap_or(message)
                     .to_owned()
-            }
+            }),
         }
+    }
+
+    /// Describes an alert that is about a download, an API request or several commands.
+    fn indirect_activity(&self) -> Option<String> {
+        if let Some(download) = self.text("proc.download.cmdline") {
+            return Some(format!("code downloaded by {download}"));
+        }
+        if let Some(user) = self.kubernetes_user() {
+            let parts = [
+                "ka.verb",
+                "ka.target.resource",
+                "ka.target.subresource",
+                "ka.target.name",
+            ];
+            let request = Vec::from_iter(parts.into_iter().filter_map(|name| self.text(name)));
+            let separator = if request.is_empty() { "" } else { ": " };
+            return Some(format!(
+                "API request by {user}{separator}{}",
+                request.join(" ")
+            ));
+        }
+        if let Some(uri) = self.text("ka.uri") {
+            return Some(format!("API request for {uri}"));
+        }
+        if let Some(command) = self.first_text(&["step2.proc.cmdline", "step1.proc.cmdline"]) {
+            return Some(command.to_owned());
+        }
+        let parent = self.text("proc.pname")?;
+        Some(format!("commands started by {parent}"))
     }
 
     /// The user, plus the login user if different, as in `root (login carol)`.

@@ -169,6 +169,8 @@ internal_rules! {
     /// A receiver was removed or renamed.
     ReceiverRemoved(Cluster, UNSILENCEABLE) = "Tiercel internal: receiver removed",
 
+    /// An agent killed processes. This only appears as a reply in the incident's chat thread.
+    ProcessesKilled(Cluster, UNSILENCEABLE) = "Processes killed",
     // Hosts are often silenced during the maintenance that ends a containment.
     /// A pause or isolation ended although nobody asked for that.
     ContainmentEnded(Cluster, UNSILENCEABLE) = "Containment ended",

@@ -101,7 +101,7 @@ async fn link_requires_confirmation_but_not_login() {
             details["log"][1]["author"],
             details["log"][1]["note"]
         ]),
-        json!(["acknowledged", "link in notification 17 to chat", "Ada"])
+        json!(["acknowledged", "someone in chat (notification 17)", "Ada"])
     );
 
     // Once the incident is resolved, the link no longer changes it.
@@ -387,7 +387,7 @@ async fn pagerduty_cannot_resolve_incident_with_unsent_finding() {
 
 #[tokio::test]
 async fn link_names_a_logged_in_user_and_keeps_the_assignee() {
-    let anonymous = "link in notification 17 to chat";
+    let anonymous = "someone in chat (notification 17)";
     for (site, assignee, expected) in [
         ("same-origin", "", json!(["analyst", "analyst"])),
         ("same-origin", "admin", json!(["analyst", "admin"])),

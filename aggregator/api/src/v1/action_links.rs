@@ -132,7 +132,10 @@ async fn apply(
     };
 
     let author = optional_author(&api, &request).await.unwrap_or_else(|| {
-        let name = format!("in notification {} to {}", link.notification, link.receiver);
+        let name = format!(
+            "someone in {} (notification {})",
+            link.receiver, link.notification
+        );
         Author::new(AuthorKind::Link, name)
     });
 

@@ -13,7 +13,7 @@ use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Serialize;
 use serde_json::json;
 use tiercel_alert::{Alert, InternalRule, Priority, Text};
-use tiercel_state::{ArchiveAlert, Content, Notification, NotificationEvent};
+use tiercel_state::{ArchiveAlert, Classification, Content, Notification, NotificationEvent};
 use uuid::Uuid;
 
 pub(crate) use filters::{shorten, slugify};
@@ -121,7 +121,9 @@ impl Message {
             && (&*details.source == "syscall"
                 || matches!(
                     details.rule.parse(),
-                    Ok(InternalRule::ContainmentEnded | InternalRule::ExecSessionAttributed)
+                    Ok(InternalRule::ContainmentEnded
+                        | InternalRule::ProcessesKilled
+                        | InternalRule::ExecSessionAttributed)
                 ));
 
         Self {
@@ -356,7 +358,19 @@ fn status(event: &NotificationEvent) -> Option<String> {
         }
         NotificationEvent::Expired => return Some("Expired without triage".to_owned()),
         NotificationEvent::Acknowledged { by, note } => ("Acknowledged", by, note),
-        NotificationEvent::Resolved { by, note } => ("Resolved", by, note),
+        NotificationEvent::Resolved {
+            by,
+            note,
+            classification,
+        } => {
+            let status = match classification {
+                None => "Resolved",
+                Some(Classification::TruePositive) => "Resolved as an attack",
+                Some(Classification::Benign) => "Resolved as expected",
+                Some(Classification::FalsePositive) => "Resolved as a false positive",
+            };
+            (status, by, note)
+        }
     };
     let separator = if note.is_empty() { "" } else { ": " };
     Some(format!("{status} by {by}{separator}{note}"))

@@ -7,6 +7,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
+use std::path::Path;
 
 use tiercel_alert::{Alert, FieldValue, Origin, OriginKind, Timestamp};
 use tiercel_linux::may_be_shell;
@@ -37,6 +38,7 @@ enum ActionKind {
     Watched,
     Escape,
     Download,
+    Upload,
     NetworkInput,
     Change,
     Access,
@@ -236,7 +238,10 @@ impl Action<'_> {
         let is_part_of_download = self.kind == ActionKind::Download
             && (matches!(other.kind, ActionKind::Program | ActionKind::Shell)
                 || is_download_for(other.alert, self.alert));
-        self.kind == other.kind || is_part_of_download
+        let is_part_of_upload = self.kind == ActionKind::Upload
+            && other.kind == ActionKind::Access
+            && self.alert.text("step1.fd.name") == other.alert.object();
+        self.kind == other.kind || is_part_of_download || is_part_of_upload
     }
 }
 
@@ -284,6 +289,7 @@ fn describe_action(alert: &Alert, commands: &BTreeSet<&str>) -> (ActionKind, Str
     describe_request(alert)
         .or_else(|| describe_node_access(alert))
         .or_else(|| describe_download(alert, commands))
+        .or_else(|| describe_upload(alert))
         .or_else(|| describe_object(alert))
         .or_else(|| describe_program(alert))
         .filter(|_| !has_failed)
@@ -358,6 +364,24 @@ fn describe_download(alert: &Alert, commands: &BTreeSet<&str>) -> Option<(Action
     Some((ActionKind::Download, phrase))
 }
 
+fn describe_upload(alert: &Alert) -> Option<(ActionKind, String)> {
+    alert.tags.iter().find(|tag| &***tag == "upload")?;
+    let server = quote(alert.object().or(alert.text("step2.fd.sip"))?);
+    let phrase = match alert.text("step1.fd.name") {
+        Some(secret) => format!("uploaded data to {server} after reading {}", quote(secret)),
+        None => format!("uploaded data to {server}"),
+    };
+    Some((ActionKind::Upload, phrase))
+}
+
+/// Editors such as `sed -i` write a temporary file next to the one that they were given.
+fn is_next_to_argument(path: &str, alert: &Alert) -> bool {
+    let directory = |path| Path::parent(Path::new(path));
+    let mut arguments = alert.command().unwrap_or_default().split(' ');
+    arguments.clone().all(|argument| argument != path)
+        && arguments.any(|argument| directory(argument) == directory(path))
+}
+
 fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
     if let Some(change) = alert.text("fs.change") {
         let verb = match change {
@@ -370,6 +394,10 @@ fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
     if let Some(path) = alert.text("fs.path.written") {
         let phrase = if path.starts_with("/var/spool/cron/") {
             "changed a scheduled job".to_owned()
+        } else if let Some((directory, _)) = path.rsplit_once('/')
+            && is_next_to_argument(path, alert)
+        {
+            format!("changed a file in {}", quote(&format!("{directory}/")))
         } else {
             format!("changed {}", quote(path))
         };
@@ -382,13 +410,6 @@ fn describe_object(alert: &Alert) -> Option<(ActionKind, String)> {
     let object = alert.object()?;
     if object.starts_with('/') {
         return Some((ActionKind::Access, format!("accessed {}", quote(object))));
-    }
-
-    if alert.tags.iter().any(|tag| &**tag == "upload") {
-        return Some((
-            ActionKind::Connection,
-            format!("uploaded data to {}", quote(object)),
-        ));
     }
 
     // The object is the server's end, and few alerts say which side opened the connection.
@@ -563,6 +584,56 @@ mod tests {
         for (change, verb) in [("rewritten", "rewrote"), ("replaced", "replaced")] {
             let expected = format!("A process on db-1 {verb} older files.");
             check("syscall", &[json!({"fs.change": change})], &expected);
+        }
+    }
+
+    #[test]
+    fn does_not_name_an_editors_temporary_file() {
+        let edit =
+            |path| json!({"proc.cmdline": "sed -i s/a/b/ /etc/hosts", "fs.path.written": path});
+        check(
+            "syscall",
+            &[edit("/etc/sedExO9OQ")],
+            "A process on db-1 changed a file in /etc/.",
+        );
+        check(
+            "syscall",
+            &[edit("/etc/hosts")],
+            "A process on db-1 changed /etc/hosts.",
+        );
+    }
+
+    #[test]
+    fn no_built_in_rule_falls_back_to_its_raw_output() {
+        let directory = concat!(env!("CARGO_MANIFEST_DIR"), "/../../detection/rules");
+        let files = std::fs::read_dir(directory).unwrap();
+        let rules = String::from_iter(
+            files.map(|file| std::fs::read_to_string(file.unwrap().path()).unwrap_or_default()),
+        );
+        let outputs = Vec::from_iter(
+            rules
+                .lines()
+                .filter_map(|line| line.strip_prefix("  output: ")),
+        );
+        assert!(outputs.len() > 100);
+
+        for output in outputs {
+            let names = output
+                .split('%')
+                .skip(1)
+                .filter_map(|rest| rest.split([' ', '"']).next());
+            let source = if output.contains("ka.") {
+                "k8s_audit"
+            } else {
+                "syscall"
+            };
+            let alert = json!({
+                "rule": "Rule", "priority": "Warning", "source": source, "output": output,
+                "time": "2026-11-23T10:33:00Z",
+                "output_fields": BTreeMap::from_iter(names.map(|name| (name, "x"))),
+            });
+            let activity = Alert::from_falco_value(&alert).unwrap().activity();
+            assert!(!activity.contains('='), "{output}");
         }
     }
 

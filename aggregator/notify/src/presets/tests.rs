@@ -70,6 +70,7 @@ fn lifecycle_events() -> [NotificationEvent; 4] {
     let resolved = NotificationEvent::Resolved {
         by: "ada".into(),
         note: "".into(),
+        classification: Some(tiercel_state::Classification::TruePositive),
     };
     [
         NotificationEvent::Alert,
@@ -593,14 +594,14 @@ async fn finding_lifecycle_updates_a_single_message() {
           alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
           open: Warning priority: Read sensitive file on web-1 (5 alerts) []
           acknowledged: Warning priority: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;], Acknowledged by ada: restore &lt;test&gt; []
-          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved by ada], Acknowledged by ada: restore &lt;test&gt; [], Resolved by ada []
+          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved as an attack by ada], Acknowledged by ada: restore &lt;test&gt; [], Resolved as an attack by ada []
           again: 4 in total
         telegram
           alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
           alert: Warning priority: Read sensitive file on web-1 (5 alerts) []
           open: Warning priority: Read sensitive file on web-1 (5 alerts) []
           acknowledged: Warning priority: Read sensitive file on web-1 (5 alerts) [Acknowledged by ada: restore &lt;test&gt;]
-          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved by ada]
+          resolved: Warning priority: Read sensitive file on web-1 (5 alerts) [Resolved as an attack by ada]
           again: 2 in total
         pagerduty
           alert: trigger
@@ -614,7 +615,7 @@ async fn finding_lifecycle_updates_a_single_message() {
           alert: open
           open: open
           acknowledged: acknowledge [Acknowledged by ada: restore &lt;test&gt;]
-          resolved: close [Resolved by ada]
+          resolved: close [Resolved as an attack by ada]
           again: 1 in total
         alertmanager
           alert: active

@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use tiercel_alert::{Alert, Fingerprint, InternalRule, Text};
-use tiercel_proto::response::{Record, Requester};
+use tiercel_proto::response::{self, Record, Requester};
 use tiercel_proto::{AlertId, Sequence};
 
 use super::notify::Action;
@@ -45,12 +45,21 @@ impl State {
             .and_then(|id| self.incidents.get(id))
             .filter(|incident| incident.origin.cluster == alert.origin.cluster)
             .filter(|incident| incident.may_have_contributor(agent));
-        let Some(id) = incident.map(|incident| incident.id) else {
+        let Some((id, earlier_entries)) =
+            incident.map(|incident| (incident.id, incident.log.len()))
+        else {
             return;
         };
 
         self.incidents
             .log_response(id, agent, record.clone(), self.now);
+        if let Some(incident) = self.incidents.get(id).cloned()
+            && incident.log.len() > earlier_entries
+            && record.action == response::Action::Kill
+            && record.outcome.has_effect()
+        {
+            self.announce_kill(&incident, agent, record, policy, effects);
+        }
 
         if !self.containments.track(agent, record, id) {
             return;
@@ -62,6 +71,42 @@ impl State {
         {
             self.announce_expiry(&incident, agent, record, policy, effects);
         }
+    }
+
+    /// Replies in the incident's chat threads. Anywhere else, a notice would reopen a page or stand
+    /// alone.
+    fn announce_kill(
+        &mut self,
+        incident: &Incident,
+        agent: &Sender,
+        record: &Record,
+        policy: &Policy,
+        effects: &mut Vec<Effect>,
+    ) {
+        let has_chat_thread = |Recipient { receiver, .. }: &&Recipient| {
+            let thread = self.latest_thread(receiver, incident.id);
+            let message = thread.and_then(|key| self.conversations.message(receiver, key));
+            message.is_some_and(|message| message.is_editable())
+        };
+        let recipients =
+            Vec::from_iter(incident.recipients.iter().filter(has_chat_thread).cloned());
+        if recipients.is_empty() {
+            return;
+        }
+
+        let message = format!(
+            "At the request of {}, the agent {}",
+            record.requester,
+            record.describe()
+        );
+        let (entry, verdict) = self.notice(
+            InternalRule::ProcessesKilled,
+            &message,
+            incident,
+            (agent, record),
+            policy,
+        );
+        self.notify_recipients(incident, &recipients, &entry, verdict, policy, effects);
     }
 
     fn announce_expiry(
@@ -85,20 +130,31 @@ impl State {
         }
 
         let message = format!("The agent reports that {}", record.describe());
+        let (entry, verdict) = self.notice(rule, &message, incident, (agent, record), policy);
+        let recipients = &incident.recipients;
+        self.notify_recipients(incident, recipients, &entry, verdict, policy, effects);
+    }
+
+    /// Returns a notice about a record, and what its rate limit allows. A compromised agent can make
+    /// up any number of records, so the usual limits apply.
+    fn notice(
+        &mut self,
+        rule: InternalRule,
+        message: &str,
+        incident: &Incident,
+        (agent, record): (&Sender, &Record),
+        policy: &Policy,
+    ) -> (DigestEntry, Action) {
         let notice = StoredAlert::from_cluster(&Alert {
             hostname: agent.name.clone(),
-            ..internal_alert(rule, incident.priority, &message, now)
+            ..internal_alert(rule, incident.priority, message, self.now)
         });
         let entry = DigestEntry {
             incident: Some(incident.id),
             fingerprint: Fingerprint(containment_key(agent, record)),
-            ..DigestEntry::new(direct_id(&notice, Sequence(0)), &notice, now)
+            ..DigestEntry::new(direct_id(&notice, Sequence(0)), &notice, self.now)
         };
-
-        // A compromised agent can make up any number of records, so the usual limits apply.
-        let verdict = self.charge_rate_limit(&notice, policy);
-        let recipients = &incident.recipients;
-        self.notify_recipients(incident, recipients, &entry, verdict, policy, effects);
+        (entry, self.charge_rate_limit(&notice, policy))
     }
 
     pub(super) fn notify_recipients(

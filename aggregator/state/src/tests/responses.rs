@@ -138,6 +138,29 @@ fn deliver_notices(state: &mut State) -> [Vec<Notification>; 3] {
     })
 }
 
+#[test]
+fn kill_is_reported_once_and_only_in_a_chat_thread() {
+    let (mut state, attack) = paused_incident();
+    for (id, outcome) in [
+        (2, Outcome::Applied),
+        (2, Outcome::Applied),
+        (3, Outcome::Rejected),
+    ] {
+        admit_record(&mut state, &attack, "web-1", &record(id, outcome));
+    }
+
+    let receivers = [("slack", Some("ts")), ("pager", Some("")), ("inbox", None)];
+    let rules = receivers.map(|(receiver, reference)| {
+        let delivered = deliver_due(&mut state, receiver, reference);
+        Vec::from_iter(
+            delivered
+                .iter()
+                .map(|notification| notification.content.rule().to_string()),
+        )
+    });
+    assert_eq!(rules, [&["Processes killed"][..], &[], &[]]);
+}
+
 fn paused_incident() -> (State, StoredAlert) {
     let mut state = State::default();
     let attack = alert("a/miner(critical)", "slack,pager,inbox");

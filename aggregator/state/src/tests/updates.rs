@@ -112,7 +112,7 @@ fn status_is_sent_to_receivers_that_can_update_their_message() {
     let resolved = format!("{sent}\n4s claim 2\n4s sent 2/1 C1\n4s resolve a benign");
     check(
         &resolved,
-        "3 Resolved { by: \"ada\", note: \"known\" } Some(\"C1\") x1 in C1",
+        "3 Resolved { by: \"ada\", note: \"known\", classification: Some(Benign) } Some(\"C1\") x1 in C1",
     );
     check(
         &format!("{resolved}\n5s claim 3\n6s sent 3/1 C1\n7s admit web-1 gen=1 seq=2 a"),
