@@ -105,7 +105,20 @@ pub(super) fn changed_path(view: EventView<'_>, id: FieldId) -> Option<Value<'_>
         return descriptor::name(view).map(Value::text);
     }
 
-    path(view, changed_parameter(kind, id)?, false)
+    let parameter = changed_parameter(kind, id)?;
+    path(view, parameter, false).filter(|_| !is_rename_in_place(view))
+}
+
+/// Anyone may rename a file to its own name, which succeeds and changes nothing. Different spellings
+/// don't count, because links can make them lead to different files.
+fn is_rename_in_place(view: EventView<'_>) -> bool {
+    let kind = view.event.kind;
+    if !matches!(kind, kinds::RENAME | kinds::RENAMEAT | kinds::RENAMEAT2) {
+        return false;
+    }
+    let [old, new] = ["oldpath", "newpath"].map(|name| path(view, name, true));
+    let is_absolute = matches!(&new, Some(Value::Text(path)) if path.starts_with('/'));
+    old == new && (is_absolute || kind == kinds::RENAME)
 }
 
 /// Returns the name of the parameter that holds the written, removed or linked path, as selected by
