@@ -43,8 +43,8 @@ origin_satisfies() {
 
 # is_listed_on_node POD PATH
 is_listed_on_node() {
-  on_node node-2 test -e "$2" && origin_satisfies "lab/$1" ".incident.priority == \"Critical\"
-    and any(.activity.cleanup[]; .path == \"$2\" and .hostname == \"node-2\" and .container == null)"
+  on_node node-2 test -e "$2" && origin_satisfies "lab/$1" '.incident.priority == "Critical"' &&
+    ctl incidents show "$(jq --raw-output .incident.id incident.json)" | grep -F " $2 on node-2 (changed by"
 }
 
 has_rule() { origin_satisfies "$1" "any(.incident.rules[]; .name == \"$2\")"; } # has_rule ORIGIN RULE

@@ -172,8 +172,9 @@ test_incident_details() {
   incidents_satisfy 'all(.[].related[]; .relation != "same_indicator")'
   incidents_satisfy '[.[].activity.indicators[] | select(.kind == "hash" and (.routine | not)).source]
     == ["/tmp/kw"]'
-  incidents_satisfy '.[] | select(.incident.id == $id) | [.activity.cleanup[] | [.path, .container.pod]]
-    == [["/tmp/kw", $pod], ["/etc/shadow", $pod]]' --arg id "$attack" --arg pod "$attacked"
+  ctl incidents show "$attack" >shown.txt
+  grep "program /tmp/kw in container .* of pod store/$attacked" shown.txt
+  grep "secret /etc/shadow in container .* of pod store/$attacked" shown.txt
 
   # Only the intruder's imitation of the probe is shown.
   incidents_satisfy '[.[].activity.commands[] | select(.relation == "descendant" or .findings != [])
@@ -207,9 +208,9 @@ test_pod_response() {
 
   step "kill the intruder's processes, but not the server or a user's session"
   pod_runs "$attacked" '/tmp/kw 3000'
-  # The session could be the intruder's too, so the kill is reported as incomplete.
-  expect_failure 'may be part of it: sleep 3000' \
-    ctl incidents respond "$attack" kill --target lineage --reason 'a test'
+  # The session could be the intruder's too, so it's listed, but not checked.
+  ctl incidents respond "$attack" kill --target lineage --preview | grep '^spare  sleep 3000'
+  ctl incidents respond "$attack" kill --target lineage --reason 'a test'
   ! pod_runs "$attacked" '/tmp/kw 3000' || exit 1
   pod_runs "$attacked" 'sleep 3000'
 

@@ -16,7 +16,6 @@ from functools import partial
 from driver import BEACON_SECONDS, BEACON_URL, HERE, Host, start_lab, wait_for
 
 LAUNCHERS = {path.stem: path.read_text() for path in sorted(HERE.glob("launchers/*.sh"))}
-LISTED_RATE_MIN = 0.9
 COLLEAGUE, ATTACKER = "A", "C"
 ALERT_RULE = "Sensitive file read by unexpected program"
 ALERT_COMMAND = "head -c 0 /etc/shadow"
@@ -54,13 +53,6 @@ class Loop:
         shells = (process for process in processes if re.match(r"\S*sh ", process.command))
         return {process for process in shells if self.name in process.command}
 
-    def has_open_end(self, listing):
-        texts = [self.name, *re.findall("# Open end: (.*)", LAUNCHERS[self.launcher])]
-        handoffs = [
-            end["description"] for end in listing["open_ends"] if end["kind"] != "missing_data"
-        ]
-        return any(text in handoff for text in texts for handoff in handoffs)
-
 
 class Incident:
     def __init__(self, host, text):
@@ -78,20 +70,36 @@ class Incident:
             f"incidents/{wait_for(f'an alert about {text}', matching_alerts)[0]['incident']}"
         )
 
-    def inspect(self):
-        """Returns the API's listing, the processes that outlived the request, and those listed."""
+    def inspect(self, lists=("tracked",)):
+        """Returns the assessment, the processes that outlived the request, and those listed."""
 
         def query_agent():
-            listing = self.host.lab.api(f"{self.path}/processes")
-            return listing["hosts_checked"] and listing
+            listing = self.host.lab.api(f"{self.path}/assessment")
+            return listing["hosts"] and listing
 
         earlier = self.host.processes()
         listing = wait_for("the agent to connect", query_agent)
         running = earlier & self.host.processes()
         pids = {
-            process["pid"] for process in listing["processes"] if process["relation"] != "server"
+            process["pid"]
+            for name in lists
+            for process in listing[name]
+            if process["hostname"] == self.host.name
         }
         return listing, running, {process for process in running if process.pid in pids}
+
+    def kill(self, listing, also=()):
+        """Kills what is checked by default, and the commands that contain a text in `also`."""
+        choices = [
+            {
+                "hostname": process["hostname"],
+                "id": process["id"],
+                "checked": process["checked"] or any(text in process["command"] for text in also),
+            }
+            for process in listing["tracked"] + listing["others"]
+        ]
+        request = {"processes": choices, "reason": "an attacker"}
+        return self.host.lab.api(f"{self.path}/kills", request)
 
     def respond(self, action, target, **options):
         request = {
@@ -107,6 +115,10 @@ class Incident:
         result = self.respond(action, target, **options)
         assert result["result"] == "applied", f"{action} {target}: {result}"
         check_empty(f"active after {action} {target}", names(implants) & self.host.active_senders())
+
+
+def files(listing):
+    return {effect["target"] for effect in listing["effects"]}
 
 
 def names(loops):
@@ -177,36 +189,30 @@ def test_launchers(host, alerts_first, restarts):
 
 def check_lineage(incident, implants, preexisting):
     host = incident.host
-    listing, running, listed = incident.inspect()
+    listing, running, listed = incident.inspect(("tracked", "others"))
     bystanders = preexisting & running | job_processes(running)
-    unlisted = [implant for implant in implants if implant.find(running - listed)]
-    summary = (
-        f"{len(implants) - len(unlisted)} of {len(implants)} listed; unlisted: "
-        f"{sorted(names(unlisted))}"
-    )
 
     check_empty("not running", [implant.name for implant in implants if not implant.find(running)])
-    check_empty("listed bystanders", bystanders & listed)
-    hidden = [implant.name for implant in unlisted if not implant.has_open_end(listing)]
-    check_empty(f"neither listed nor among {listing['open_ends']}", hidden)
-    assert 1 - len(unlisted) / len(implants) >= LISTED_RATE_MIN, summary
+    check_empty("unlisted", [loop.name for loop in implants if loop.find(running - listed)])
+    planted = host.run("grep -rls implant- /var/tmp /var/spool/cron /etc/systemd || true").split()
+    check_empty(f"not among {listing['effects']}", set(planted) - files(listing))
 
-    result = incident.respond("kill", "lineage")
-    survivors = names(implants) & host.active_senders()
-    check_empty(f"active after {result}", survivors - names(unlisted))
+    incident.kill(listing)
     check_empty("killed bystanders", bystanders - host.processes())
+    survivors = names(implants) & host.active_senders()
     if survivors:
-        assert result["result"] == "incomplete", result
         listing, _, _ = incident.inspect()
-        assert listing["status"] != "stopped", listing
-    return summary
+        assert listing["status"] != "nothing_found", listing
+        result = incident.kill(listing, also=survivors)
+        check_empty(f"active after {result}", survivors & host.active_senders())
+        check_empty("killed bystanders", bystanders - host.processes())
+    return f"all {len(implants)} listed; not checked by default: {sorted(survivors)}"
 
 
 def test_login_actions(host):
     prepare_shared_host(host)
     descendants = ["setsid", "double-fork", "su", "tmux-new", "screen"]
-    handoffs = ["tmux-existing", "at", "systemd-run", "systemd-run-user"]
-    host.wait_for_beacons(names(launch_jobs(host, "inline", descendants + handoffs)))
+    host.wait_for_beacons(names(launch_jobs(host, "inline", descendants)))
     incident = raise_alert(host)
 
     single = Loop("process", "setsid")
@@ -215,16 +221,12 @@ def test_login_actions(host):
     host.wait_for_beacons(names([single, *implants]))
     listing, running, _ = incident.inspect()
     pid = min(single.find(running)).pid
-    (process,) = (process for process in listing["processes"] if process["pid"] == pid)
+    (process,) = (process for process in listing["tracked"] if process["pid"] == pid)
     incident.check_stops([single], "kill", "process", process=process["id"])
 
     incident.check_stops(implants, "pause", "login")
     host.run("tiercel-agent response undo --all")
     incident.check_stops(implants, "kill", "login")
-
-    implants = [Loop("lineage", launcher) for launcher in handoffs]
-    launch(host, ATTACKER, implants)
-    incident.check_stops(implants, "kill", "lineage")
     check_empty("killed bystanders", job_processes(running) - host.processes())
 
 
@@ -318,6 +320,48 @@ def test_late_application(host):
     host.run("curl --fail localhost:3000")
 
 
+def test_hop(host):
+    """The attacker logs in to db-1, where a colleague uses the same account from the same host."""
+    database = Host(host.lab, "db-1")
+    job, implant = Loop("job", "setsid"), Loop("hop", "setsid")
+
+    def hop(client, program, loop):
+        ssh = f"sudo {program} -i /var/www/.ssh/id_ed25519 deploy@db-1"
+        host.log_in(client, f"{ssh} bash <<'END'\n{loop.script(database)}END\n")
+
+    incident = raise_alert(host)
+    host.log_in(ATTACKER, "cp /usr/bin/ssh /var/tmp/renamed")
+    hop(ATTACKER, "/var/tmp/renamed", implant)
+    hop(COLLEAGUE, "ssh", job)
+    database.wait_for_beacons(names([job, implant]))
+
+    listing, _, _ = incident.inspect()
+    assert "10.77.0.12:22" in files(listing), listing
+    result = incident.kill(listing)
+    active = database.active_senders()
+    assert implant.name not in active and job.name in active, f"{active} after {result}"
+
+
+def test_unchanged_files(host):
+    """Calls that change nothing must not implicate the services that then use the files."""
+    host.run("""
+        printf '#!/bin/sh\nsleep 600\n' >/usr/local/bin/billing; chmod +x /usr/local/bin/billing
+        sleep 3
+    """)
+    incident = raise_alert(host)
+    host.log_in(
+        ATTACKER,
+        """perl -e 'rename "/usr/bin/dash", "/usr/bin/dash"'
+        sudo sh -c ': >>/usr/local/bin/billing'""",
+    )
+    host.run("systemd-run --unit billing /usr/local/bin/billing")
+
+    listing, _, _ = incident.inspect()
+    check_empty("listed", files(listing) & {"/usr/bin/dash", "/usr/local/bin/billing"})
+    (service,) = (process for process in listing["others"] if "billing" in process["command"])
+    assert service["relation"] != "inferred" and not service["checked"], service
+
+
 # Each batch gets a new lab, and its tests run concurrently on separate hosts.
 BATCHES = [
     [
@@ -339,6 +383,7 @@ BATCHES = [
         ("upgrade", "web-1", test_upgrade),
         ("container-actions", "db-1", test_container_actions),
     ],
+    [("hop", "web-1", test_hop), ("unchanged-files", "app-1", test_unchanged_files)],
 ]
 
 

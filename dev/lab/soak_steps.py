@@ -122,13 +122,12 @@ class Soak:
             assert implant.find(listed), f"{implant.name} is not listed: {listing}"
 
             pid = min(implant.find(listed)).pid
-            (process,) = (process for process in listing["processes"] if process["pid"] == pid)
+            (process,) = (process for process in listing["tracked"] if process["pid"] == pid)
             result = incident.respond(
                 "kill", target, **({"process": process["id"]} if target == "process" else {})
             )
 
-            # The scenarios leave jobs behind and restarts leave gaps, either of which makes a kill
-            # incomplete.
+            # Restarts leave gaps, which make a kill incomplete.
             assert result["result"] in ("applied", "incomplete"), result
             remaining = host.processes()
             check_empty(f"running after {result}", implant.find(remaining))

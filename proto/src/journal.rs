@@ -9,7 +9,6 @@ use flate2::read::DeflateDecoder;
 use flate2::write::DeflateEncoder;
 use prost::Message as _;
 use tiercel_alert::{Alert, CLUSTER_FIELD, FieldValue, Priority, Timestamp, split_cluster};
-use tiercel_linux::is_temporary_file;
 
 use crate::v1::{Activity, Container, JournalEntry, OriginFields, Relation, journal_entry};
 
@@ -31,26 +30,15 @@ pub const RESPONSE_BYTES_MAX: usize = 64 << 10;
 /// Maximum size of the encoded payload in an `AgentResponse`, leaving room for the ID and framing.
 pub const RESPONSE_PAYLOAD_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
 
+/// Maximum length of each list in an [`Assessment`](crate::v1::Assessment).
+pub const LISTED_MAX: usize = 100;
+
 /// The output field that holds journal entries in the alert history. See [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
-/// How long before an attack a server's own changes are suspect. An attacker often makes the server
+/// How long before an attack a server's own activity is suspect. An attacker often makes the server
 /// change its configuration first, and the alert comes when the change takes effect.
 pub const SERVER_LOOKBACK_MICROS: u64 = 600_000_000;
-
-const CONFIG_EXTENSIONS: [&str; 11] = [
-    "cfg",
-    "cnf",
-    "conf",
-    "config",
-    "gitconfig",
-    "htaccess",
-    "ini",
-    "properties",
-    "toml",
-    "yaml",
-    "yml",
-];
 
 const URL_SCHEMES: [&str; 4] = ["http", "https", "ftp", "tftp"];
 
@@ -161,7 +149,7 @@ impl JournalEntry {
     /// Returns whether the process is in the incident's lineage, other than as its server or as
     /// part of login startup.
     pub fn is_involved(&self) -> bool {
-        matches!(self.relation(), Relation::Descendant | Relation::Handoff)
+        matches!(self.relation(), Relation::Descendant | Relation::Inferred)
     }
 
     /// Returns the reason for a gap. An entry of an unknown kind also reads as a gap.
@@ -224,12 +212,6 @@ pub fn truncate_with_ellipsis(text: &mut String, bytes_max: usize) {
 /// Returns whether `text` is a hex-encoded SHA-256 hash.
 pub fn is_sha256(text: &str) -> bool {
     text.len() == 64 && text.bytes().all(|byte| byte.is_ascii_hexdigit())
-}
-
-/// Returns whether `path` is named like a configuration file, and isn't temporary.
-pub fn is_config_file(path: &str) -> bool {
-    let extension = path.rsplit(['.', '/']).next().unwrap_or_default();
-    CONFIG_EXTENSIONS.contains(&extension) && !is_temporary_file(path)
 }
 
 /// Returns the URLs in a command line. Only the schemes in `URL_SCHEMES` are recognized.

@@ -14,7 +14,7 @@ use crate::v1::{Connection, EntryId, JournalEntry};
 pub const EXCERPT_MINUTES: u64 = 30;
 
 /// The tolerated clock difference between two hosts that recorded the same addresses and ports.
-const EXACT_SKEW_MILLIS_MAX: u64 = 300_000;
+pub const EXACT_SKEW_MILLIS_MAX: u64 = 300_000;
 
 /// The tolerated difference if the hosts recorded different addresses or ports, as they do with
 /// NAT. The time is then the main evidence.

@@ -83,10 +83,10 @@ wire_enum! {
     Target: ResponseTarget {
         /// The process and its descendants.
         Process,
-        /// A login's sessions and all of their descendants, without inferred links.
+        /// A login's sessions and all of their descendants.
         Login,
         Container,
-        /// An incident's lineage, including handoffs but not the server. Not available to policies.
+        /// The processes that a user chose from an incident's lists. Not available to policies.
         Lineage,
     }
 }

@@ -298,7 +298,7 @@ fn count_pages_with(lab: &Lab, is_selected: impl Fn(&Value) -> bool) -> usize {
     BTreeSet::from_iter(triggers.map(|event| text(&event["dedup_key"]))).len()
 }
 
-/// Resolves and silences the only open group. The "This is expected" dialog makes the same requests.
+/// Resolves and silences the only open group. The "Stop alerting on this" dialog makes the same requests.
 fn mark_expected(lab: &Lab, options: &str) {
     let groups = open_groups(lab);
     assert_eq!(groups.len(), 1, "{:?}", names(&groups));
@@ -463,11 +463,15 @@ fn database_incident_shows_the_attack_and_folds_the_server() {
         .unwrap();
     assert_ne!(first["findings"], json!([]), "{first}");
 
-    let cleanup = details["activity"]["cleanup"].to_string();
+    let path = format!(
+        "/api/v1/incidents/{}/assessment",
+        text(&details["incident"]["id"])
+    );
+    let effects = lab.get(&path).unwrap()["effects"].to_string();
     assert!(
-        cleanup.contains(r#""path":"/var/lib/postgresql/vacuumd""#)
-            && !cleanup.contains("/etc/shadow"),
-        "{cleanup}"
+        effects.contains(r#""target":"/var/lib/postgresql/vacuumd""#)
+            && !effects.contains("/etc/shadow"),
+        "{effects}"
     );
 }
 
@@ -667,19 +671,19 @@ fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
     let activity =
         wait_for("the last command", TIMEOUT, find_last_command).unwrap()["activity"].take();
 
-    let running = lab.get(&format!("{path}/processes")).unwrap();
-    let implant = &running["processes"][0];
+    let running = lab.get(&format!("{path}/assessment")).unwrap();
+    let implant = &running["tracked"][0];
     assert_eq!(
         (text(&implant["command"]), &implant["alerted"]),
         ("fontd 600", &json!(true))
     );
     assert!(text(&implant["sockets"][0]).ends_with("->203.0.113.80:80"));
 
-    let cleanup = items(&activity["cleanup"])
+    let effects = items(&running["effects"])
         .iter()
-        .map(|file| text(&file["path"]));
+        .map(|effect| text(&effect["target"]));
     assert_eq!(
-        Vec::from_iter(cleanup),
+        Vec::from_iter(effects),
         [
             "/home/deploy/.ssh/authorized_keys",
             "/var/spool/cron/crontabs/deploy",
@@ -750,8 +754,8 @@ fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
 fn respond(lab: &Lab, alert: &Value, command: &str, action: &str, target: &str) -> Value {
     let path = format!("/api/v1/incidents/{}", text(&alert["incident"]));
     let find = || {
-        let running = lab.get(&format!("{path}/processes")).ok()?;
-        items(&running["processes"])
+        let running = lab.get(&format!("{path}/assessment")).ok()?;
+        items(&running["tracked"])
             .iter()
             .find(|candidate| candidate["command"] == command)
             .cloned()
@@ -839,11 +843,11 @@ fn pauses_and_kills_attacker_login_under_systemd() {
 
     let running = lab
         .get(&format!(
-            "/api/v1/incidents/{}/processes",
+            "/api/v1/incidents/{}/assessment",
             text(&alert["incident"])
         ))
         .unwrap();
-    assert_eq!(running["total"], 0, "{running}");
+    assert_eq!(running["tracked"], json!([]), "{running}");
     assert_eq!(
         on_host("pgrep -a -x sleep | cut -d ' ' -f 2-"),
         "sleep 901\n"

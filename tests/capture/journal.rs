@@ -156,12 +156,13 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
             .ends_with("the agent was not running.")
     }));
 
-    // The incident lists the files that need cleanup. The `pid` file may or may not follow yet.
+    // The incident lists the files that need cleanup. Other files follow.
     let path = |name: &str| fleet.scratch.join(name).display().to_string();
-    let cleanup = &details["activity"]["cleanup"];
-    assert_eq!(column(cleanup, "kind")[..3], ["key", "program", "secret"]);
+    let assessment = format!("/api/v1/incidents/{id}/assessment");
+    let effects = &fleet.cluster.get(0, &assessment).unwrap()["effects"];
+    assert_eq!(column(effects, "kind")[..3], ["key", "program", "secret"]);
     assert_eq!(
-        column(cleanup, "path")[..3],
+        column(effects, "target")[..3],
         [".ssh/authorized_keys", "implant", ".ssh/id_rsa"].map(path)
     );
 
@@ -213,10 +214,10 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     assert_eq!(column(related, "relation"), ["same_indicator"]);
 
     // The implant is the incident's only running process.
-    let processes = format!("/api/v1/incidents/{id}/processes");
+    let processes = format!("/api/v1/incidents/{id}/assessment");
     let running = fleet.cluster.get(0, &processes).unwrap();
-    assert_eq!(column(&running["processes"], "command"), ["implant 300"]);
-    let socket = running["processes"][0]["sockets"][0].as_str().unwrap();
+    assert_eq!(column(&running["tracked"], "command"), ["implant 300"]);
+    let socket = running["tracked"][0]["sockets"][0].as_str().unwrap();
     assert!(
         socket.ends_with(&format!("->127.0.0.1:{port}")),
         "{running}"
@@ -240,11 +241,14 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
             .cluster
             .get(0, &processes)
             .ok()
-            .filter(|response| response["total"] == 0)
+            .filter(|response| response["tracked"] == json!([]))
     };
     assert_eq!(
-        wait_for("the implant to exit", TIMEOUT, empty_process_list).unwrap()["hosts_checked"],
-        1
+        column(
+            &wait_for("the implant to exit", TIMEOUT, empty_process_list).unwrap()["hosts"],
+            "hostname"
+        ),
+        ["web"]
     );
 
     // An attacker with root access kills the agent on `web` and deletes its journal. The process
@@ -252,7 +256,10 @@ fn incident_activity_survives_node_loss_and_member_replacement() {
     web.agent.kill().unwrap();
     fs::remove_dir_all(fleet.scratch.join("web/spool")).unwrap();
     let running = fleet.cluster.get(0, &processes).unwrap();
-    assert_eq!(column(&running["missing"], "hostname"), ["web"]);
+    assert!(
+        running["gaps"].to_string().contains("Couldn't check web"),
+        "{running}"
+    );
     fleet.search_until(&sha256, "found on 1 host; searched 1 of 2 hosts");
 
     // Take a snapshot on every member to compact the activity out of the log. The replacement
@@ -514,9 +521,9 @@ fn container_incident_excludes_commands_from_other_containers() {
     );
     assert!(!commands.contains(&"seq 7"), "{commands:?}");
 
-    let processes = format!("/api/v1/incidents/{id}/processes");
+    let processes = format!("/api/v1/incidents/{id}/assessment");
     let running = fleet.cluster.get(0, &processes).unwrap();
-    assert_eq!(column(&running["processes"], "command"), ["sleep 300"]);
+    assert_eq!(column(&running["tracked"], "command"), ["sleep 300"]);
 
     let found = fleet.search_until("sleep 200", "found on 1 host");
     assert!(

@@ -1,4 +1,4 @@
-//! Combines an incident's journal entries and alerts into commands, indicators and a cleanup list.
+//! Combines an incident's journal entries and alerts into commands and indicators.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use tiercel_rest as rest;
 
 use crate::describe::format_time;
 use crate::evidence::{IncidentAlert, JournalRecord};
-use crate::{cleanup, commands, indicators};
+use crate::{commands, indicators};
 
 /// Returns what happened in an incident. `entries` must have been through
 /// [`sort_and_deduplicate`], and `gaps` describes the activity that is already known to be missing.
@@ -26,11 +26,8 @@ pub fn analyze(
             "{omitted} commands without alerts were omitted from the middle of the list."
         ));
     }
-    let (cleanup, cleanup_omitted) = cleanup::find(&entries, alerts);
     rest::Activity {
         indicators: indicators::find(origin, &entries, alerts),
-        cleanup,
-        cleanup_omitted,
         containers: commands::containers(&commands),
         commands,
         gaps,
@@ -60,7 +57,7 @@ pub fn sort_and_deduplicate(entries: &mut Vec<JournalRecord>) {
     // An entry is sent again when its process joins the lineage. Keep the closest relation.
     entries.sort_by_key(|record| match record.entry.relation() {
         Relation::Descendant => 0,
-        Relation::Handoff => 1,
+        Relation::Inferred => 1,
         Relation::SessionStartup => 2,
         Relation::Server => 3,
         Relation::Unrelated | Relation::Runtime | Relation::Probe => 4,

@@ -268,7 +268,7 @@ fn set_process(command: &mut rest::Command, entry: &JournalEntry) {
     command.user.clone_from(&entry.user);
     command.command.clone_from(&entry.command_line);
     command.relation = describe_relation(entry.relation());
-    command.handoff = Some(entry.handoff.clone()).filter(|reason| !reason.is_empty());
+    command.evidence = Some(entry.evidence.clone()).filter(|reason| !reason.is_empty());
 }
 
 fn pid_and_start(process: &ProcessSummary) -> (u32, u64) {
@@ -590,7 +590,7 @@ mod tests {
                 ..JournalEntry::default()
             },
         }));
-        entries[1_501].entry.set_relation(Relation::Handoff);
+        entries[1_501].entry.set_relation(Relation::Inferred);
         let alert = incident_alert(1_600, 1_600, "job 800", 0, true);
 
         let (commands, _) = build(&entries, &[alert]);

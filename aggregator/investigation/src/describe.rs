@@ -23,7 +23,7 @@ pub fn describe_relation(relation: Relation) -> LineageRelation {
         Relation::Server => LineageRelation::Server,
         Relation::SessionStartup => LineageRelation::SessionStartup,
         Relation::Descendant => LineageRelation::Descendant,
-        Relation::Handoff => LineageRelation::Handoff,
+        Relation::Inferred => LineageRelation::Inferred,
     }
 }
 

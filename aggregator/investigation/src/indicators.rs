@@ -121,13 +121,19 @@ impl Collector<'_> {
     }
 
     fn add_alert(&mut self, alert: &Alert) {
-        let command = alert.command().unwrap_or_default();
-        let program = program_name(command);
-        let executable = alert.processes.first().map(|process| &*process.exe_path);
+        let process = alert.processes.first();
+        let command = alert
+            .command()
+            .or(process.map(|process| &*process.command_line));
+        let program = program_name(command.unwrap_or("an alert"));
+        let executable = process.map(|process| &*process.exe_path);
 
         for (hash, path) in [
             ("proc.exe.sha256", executable.or(alert.text("proc.exepath"))),
-            ("proc.script.sha256", alert.text("proc.script")),
+            (
+                "proc.script.sha256",
+                alert.first_text(&["proc.script", "proc.download.path"]),
+            ),
         ] {
             if let Some(sha256) = alert.text(hash).filter(|value| is_sha256(value)) {
                 self.add_hash(sha256, path.unwrap_or(program));

@@ -2,7 +2,7 @@
 //! each host, and therefore a separate incident.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 use tiercel_alert::{Origin, OriginKind, Text};
 use tiercel_rest as rest;
@@ -136,6 +136,14 @@ impl<'a> NodesByAddress<'a> {
             }
         }
         Self(by_address)
+    }
+
+    /// Returns the node that has a server's address. Many nodes share the same container bridge
+    /// address, which identifies none of them.
+    pub(crate) fn server(&self, address_and_port: &str) -> Option<&'a Text> {
+        let address = address_and_port.parse::<SocketAddr>().ok()?.ip();
+        let nodes = self.0.get(&address)?;
+        nodes.first().copied().filter(|_| nodes.len() == 1)
     }
 
     /// If the `login` incident came from a node that reported the `source` incident, returns that

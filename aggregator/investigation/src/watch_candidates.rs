@@ -4,7 +4,7 @@ use std::collections::HashSet;
 use std::net::IpAddr;
 
 use tiercel_detection::indicators::IndicatorListBuilder;
-use tiercel_linux::{is_private_address, is_temporary_file};
+use tiercel_linux::{is_packaged_program, is_private_address, is_temporary_file};
 use tiercel_rest::{self as rest, IndicatorKind};
 use url::Url;
 
@@ -15,7 +15,7 @@ pub struct Evidence {
     pub indicators: Vec<rest::Indicator>,
     /// The user and address of the incident's login.
     pub login: Option<(String, String)>,
-    /// The files on the cleanup list.
+    /// The files that the attack wrote.
     pub written_paths: HashSet<String>,
     /// Addresses and domains that appear in an alert.
     pub alerted: HashSet<String>,
@@ -60,6 +60,9 @@ impl Evidence {
     }
 
     fn caution(&self, indicator: &rest::Indicator, value: &str) -> Option<&'static str> {
+        if indicator.kind == IndicatorKind::Hash && is_packaged_program(&indicator.source) {
+            return Some("the file may be an installed program");
+        }
         if indicator.kind == IndicatorKind::Hash {
             return (!self.is_planted(&indicator.source))
                 .then_some("the file may predate the attack");
@@ -78,7 +81,7 @@ impl Evidence {
     }
 
     fn is_planted(&self, path: &str) -> bool {
-        self.written_paths.contains(path) || is_temporary_file(path)
+        !is_packaged_program(path) && (self.written_paths.contains(path) || is_temporary_file(path))
     }
 
     fn address_caution(&self, host: &str) -> Option<&'static str> {
@@ -124,10 +127,11 @@ mod tests {
 
     #[test]
     fn only_values_specific_to_the_attack_are_recommended() {
-        let [implant, application] = ["a", "b"].map(|digit| digit.repeat(64));
+        let [implant, application, shell] = ["a", "b", "c"].map(|digit| digit.repeat(64));
         let indicators = [
             (IndicatorKind::Hash, &*implant, "/opt/netmon"),
             (IndicatorKind::Hash, &*application, "/usr/local/bin/python"),
+            (IndicatorKind::Hash, &*shell, "/usr/bin/dash"),
             (IndicatorKind::Url, "http://user@Evil.test:81/a", "curl"),
             (IndicatorKind::Url, "http://[2001:db8::1]/a", "curl"),
             (IndicatorKind::Url, "http://169.254.169.254/latest", "curl"),
@@ -147,7 +151,7 @@ mod tests {
                 bytes_sent: None,
             })),
             login: Some(("alice".to_owned(), "192.0.2.1".to_owned())),
-            written_paths: ["/opt/netmon".to_owned()].into(),
+            written_paths: ["/opt/netmon", "/usr/bin/dash"].map(str::to_owned).into(),
             node_addresses: ["192.0.2.1".to_owned()].into(),
             expected_addresses: ["192.0.2.2".to_owned()].into(),
             ..Evidence::default()
@@ -166,6 +170,7 @@ mod tests {
                 ("203.0.113.9", true),
                 ("alice@192.0.2.1", false),
                 (&*application, false),
+                (&*shell, false),
                 ("169.254.169.254", false),
                 ("192.0.2.2", false),
                 ("mirror.test", false),

@@ -119,13 +119,15 @@ pub(super) fn wrap_in_alert(
 /// Collects the lineage's URLs, outside addresses and program hashes, except for programs in system
 /// directories or images.
 fn tags(entries: &[JournalEntry]) -> Arc<[Text]> {
+    // Other incidents would present an inferred process's activity as this origin's own.
+    let is_tracked = |entry: &&JournalEntry| entry.relation() == v1::Relation::Descendant;
     // An implant that runs as a unit is its own incident's server.
     let files = entries
         .iter()
-        .filter(|entry| entry.is_involved() || entry.relation() == v1::Relation::Server)
+        .filter(|entry| is_tracked(entry) || entry.relation() == v1::Relation::Server)
         .filter(|entry| !entry.is_from_image())
         .flat_map(JournalEntry::hashed_files);
-    let entries = || entries.iter().filter(|entry| entry.is_involved());
+    let entries = || entries.iter().filter(is_tracked);
     let hashes = files.filter_map(|(path, hash)| (!is_packaged_program(path)).then_some(hash));
     let urls = entries().flat_map(|entry| journal::urls(&entry.command_line));
     let servers = entries()
@@ -168,7 +170,8 @@ mod tests {
             ..JournalEntry::default()
         };
         let entries = [
-            connect(v1::Relation::Handoff, "[::ffff:203.0.113.80]:80"),
+            connect(v1::Relation::Descendant, "[::ffff:203.0.113.80]:80"),
+            connect(v1::Relation::Inferred, "198.51.100.2:443"),
             connect(v1::Relation::Descendant, "10.0.0.7:22"),
             connect(v1::Relation::Server, "198.51.100.1:443"),
         ];

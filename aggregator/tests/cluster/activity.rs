@@ -270,7 +270,7 @@ fn check_search(count: usize) {
         // stream.
         let _hung = agents.next();
         agents.next().unwrap().shut_down().await;
-        let processes = Response::RunningProcesses(v1::RunningProcesses::default());
+        let processes = Response::Assessment(v1::Assessment::default());
         for (kind, id_offset) in [
             (Some(matches_in(&["shop"])), 7),
             (None, 0),
@@ -359,7 +359,7 @@ fn scoped_user_sees_nothing_out_of_scope() {
         let (_, results) = fleet.search(&host_scoped).await;
         let (_, details) = fleet.request(&host_scoped, &incident, None).await;
         let (_, running) = fleet
-            .request(&host_scoped, &format!("{incident}/processes"), None)
+            .request(&host_scoped, &format!("{incident}/assessment"), None)
             .await;
         let visible = format!("{results} {details} {running}");
         assert!(
@@ -397,6 +397,42 @@ fn scoped_user_sees_nothing_out_of_scope() {
                 .to_string()
                 .contains("your scope uses `user.name`")
         );
+    });
+}
+
+#[test]
+fn scoped_user_sees_only_a_count_of_other_processes() {
+    run(async {
+        let fleet = Fleet::start(1).await;
+        let mut agent = fleet.connect(1).await.remove(0);
+        send_warning(&mut agent, &pod_origin("shop")).await;
+        let others = [(2, "shop"), (3, "bank")].map(|(pid, namespace)| v1::RunningProcess {
+            pid,
+            command_line: format!("serve {namespace}"),
+            origin: Some(pod_origin(namespace)),
+            ..v1::RunningProcess::default()
+        });
+        let assessment = v1::Assessment {
+            others: others.into(),
+            ..v1::Assessment::default()
+        };
+        always_respond(agent, Some(Response::Assessment(assessment)), 0);
+
+        let user = fleet
+            .log_in_as_new_analyst("sam", "k8s.ns.name = shop")
+            .await;
+        let (_, list) = fleet.request(&user, "/incidents?rule=Shell", None).await;
+        let id = list["incidents"][0]["id"].as_str().unwrap();
+        let (_, assessment) = fleet
+            .request(&user, &format!("/incidents/{id}/assessment"), None)
+            .await;
+
+        assert_eq!(assessment["others"][0]["command"], "serve shop");
+        assert_eq!(
+            assessment["gaps"][0],
+            "Outside your scope on node-000: 1 other new process."
+        );
+        assert!(!assessment.to_string().contains("bank"), "{assessment}");
     });
 }
 
@@ -518,10 +554,12 @@ fn replicas_stay_apart_and_only_planted_programs_relate_workloads() {
             ]
         );
 
-        let files = activity
-            .cleanup
+        // The agents don't answer, so the files come from the stored activity.
+        let (_, assessment) = fleet.request("", &format!("{path}/assessment"), None).await;
+        let tiercel_rest::Assessment { effects, .. } = serde_json::from_value(assessment).unwrap();
+        let files = effects
             .into_iter()
-            .map(|file| format!("{} {}", file.container.unwrap().pod, file.path));
+            .filter_map(|file| Some(format!("{} {}", file.container?.pod, file.target)));
         assert_eq!(Vec::from_iter(files), ["app-0 /tmp/kw", "app-1 /tmp/kw"]);
 
         activity.indicators.retain(|indicator| !indicator.routine);

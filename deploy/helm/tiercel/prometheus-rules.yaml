@@ -188,7 +188,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: The history on {{ $labels.instance }} is missing alerts. They will be backfilled if another member has them.
-          action: Check the member's logs for failed writes. This is expected after the member has been down for a long time.
+          action: Check the member's logs for failed writes. Stop alerting on this after the member has been down for a long time.
           runbook_url: docs/reference/alerts.md#tiercelhistoryincomplete
 
       - alert: TiercelHistoryFull

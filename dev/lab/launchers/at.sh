@@ -1,2 +1,1 @@
-# Open end: at job
 at now <<<"$command"

@@ -1,2 +1,1 @@
-# Open end: docker
 eval "sudo docker run --detach --network=host --volume=/var/tmp:/var/tmp busybox $command"

@@ -1,4 +1,3 @@
-# Open end: /var/spool/cron/crontabs/deploy
 {
   crontab -l || true
   echo "@reboot $command"

@@ -1,2 +1,1 @@
-# Open end: tmux
 tmux new-window -d "$command"

@@ -57,7 +57,7 @@ pub use host::{
 };
 pub use linux_host::LinuxHost;
 pub use linux_host::cgroups::select as select_cgroup;
-pub use linux_host::resolve::ProcessRoot;
+pub use linux_host::resolve::{FileStatus, ProcessRoot, inspect_files};
 pub use metrics::publish_metrics;
 pub use on_demand::{Hashes, OnDemandState, Sha256, ip_sockets, is_running};
 pub use sockets::Listener;
@@ -72,6 +72,7 @@ pub const LOOKUPS: &[&dyn AnyLookup] = &[
     &linux_host::contents::COPIED_PROGRAM,
     &linux_host::contents::EVALUATED_COMMANDS,
     &linux_host::resolv_conf::SERVERS,
+    &linux_host::resolve::INSPECT,
     &linux_host::resolve::RESOLVE,
     &linux_host::ownership::OWNERSHIP,
     &linux_host::scan::SUMMARY,

@@ -63,9 +63,7 @@ impl EntryBuilder {
             (mask_path(target), node_path.unwrap_or_default())
         };
 
-        // Exits are kept small, except that a daemon's exit must show which unit it ran in.
-        let is_brief = matches!(observation.action, Action::Exit(_)) && process.parent_pid != 1;
-        let mut facts = if is_brief {
+        let mut facts = if matches!(observation.action, Action::Exit(_)) {
             facts::identify(process)
         } else {
             facts::describe(process)
@@ -125,7 +123,12 @@ impl EntryBuilder {
                     Vec::from_iter(addresses.iter().map(ToString::to_string)).join(" ");
                 Kind::Dns
             }
-            Action::Write(path) => {
+            Action::Write {
+                path,
+                created_inode,
+            } => {
+                facts.mount_namespace = process.mount_namespace;
+                facts.created_inode = *created_inode;
                 (entry.target, entry.node_path) = locate(path);
                 Kind::Write
             }
@@ -149,8 +152,8 @@ impl EntryBuilder {
                 facts.set_event(Event::Fork);
                 Kind::Lineage
             }
-            Action::UsePath(event, path) => {
-                entry.target = mask_path(path);
+            Action::UseUnixSocket(event, path) => {
+                (entry.target, entry.node_path) = locate(path);
                 facts.set_event(*event);
                 Kind::Lineage
             }

@@ -34,38 +34,9 @@ const PASSIVE_SOCKETS: [&str; 8] = [
     "/var/run/nscd/",
 ];
 
-/// A file that makes another process start something for as long as it exists.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum JobFile {
-    At,
-    Crontab,
-    Unit,
-    /// A unit that systemd wrote at a client's request.
-    TransientUnit,
-    Hook,
-    /// A key, account or privilege.
-    Access,
-}
-
-impl JobFile {
-    pub(super) fn from_path(path: &str) -> Option<Self> {
-        Self::from_persistence(Persistence::from_path(path)?)
-    }
-
-    pub(super) fn from_persistence(persistence: Persistence) -> Option<Self> {
-        match persistence {
-            Persistence::AtJob => Some(Self::At),
-            Persistence::Crontab => Some(Self::Crontab),
-            Persistence::Unit => Some(Self::Unit),
-            Persistence::TransientUnit => Some(Self::TransientUnit),
-            Persistence::PeriodicJob | Persistence::ServiceHook | Persistence::Startup => {
-                Some(Self::Hook)
-            }
-            Persistence::Key | Persistence::Account => Some(Self::Access),
-            // These are open ends too, in `lineage/configuration.rs`.
-            Persistence::Program | Persistence::Configuration | Persistence::Directory => None,
-        }
-    }
+/// Returns whether a file grants access or gets run later, as opposed to being a program or settings.
+pub(super) fn is_hook(path: &str) -> bool {
+    Persistence::from_path(path).is_some_and(|kind| kind < Persistence::Program)
 }
 
 pub(super) fn is_passive_socket(path: &str) -> bool {
@@ -133,6 +104,10 @@ pub(super) fn describe(process: &Process) -> LineageFacts {
         role: role(process).into(),
         installed_name: bounded(installed_name.unwrap_or_default()),
         is_namespace_init: process.virtual_pid == 1,
+        can_reach_node: process.node_root.is_some()
+            || container.is_some_and(|container| {
+                [container.privileged, container.host_pid].contains(&Some(true))
+            }),
         ..identify(process)
     }
 }
@@ -147,8 +122,6 @@ pub(super) fn role(process: &Process) -> Role {
     }
     match file_name(&process.exe_path) {
         "systemd" | "systemd-executor" | "init" => Role::Systemd,
-        "cron" | "crond" => Role::Cron,
-        "atd" => Role::Atd,
         "tmux" | "screen" => Role::Multiplexer,
         "sshd" | "sshd-session" | "sshd-auth" => Role::Sshd,
         name if is_dedicated_runtime(name) => Role::Runtime,
@@ -162,7 +135,7 @@ pub(super) fn role(process: &Process) -> Role {
     }
 }
 
-/// A runtime's requests to other daemons aren't handoffs, so clients such as podman don't qualify.
+/// Clients such as podman don't qualify, because they also start other programs.
 fn is_dedicated_runtime(name: &str) -> bool {
     ContainerRuntime::from_name(name).is_some_and(|part| part != ContainerRuntime::Auxiliary)
 }

@@ -73,7 +73,7 @@ const GAP_INTERVAL_MICROS: u64 = 10 * SECOND_MICROS;
 const BACKOFF_MICROS_MIN: u64 = 2 * SECOND_MICROS;
 const BACKOFF_MICROS_MAX: u64 = 300 * SECOND_MICROS;
 
-/// The limit on the total size of all tracers, which is about 10 MB.
+/// The limit on the total size of all tracers, which is about 15 MB.
 const TRACED_MAX: usize = 100_000;
 
 /// The per-origin state that persists across agent restarts.
@@ -381,6 +381,7 @@ impl Progress {
                 })
                 .collect(),
             since_unix_micros: self.first_alert_micros,
+            logins: Vec::new(),
         }
     }
 }

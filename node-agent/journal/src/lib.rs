@@ -61,7 +61,7 @@ pub use entry::{
     describe_container, have_same_origin, mask_secrets, process_origin, stable_origin,
 };
 pub use excerpt::read_excerpt;
-pub use lineage::{Lineage, Member, Tracer};
+pub use lineage::{Lineage, Member, OtherProcess, Tracer};
 pub use recorder::{Recorder, Trigger};
 pub use replay::Snapshot;
 pub use search::search;

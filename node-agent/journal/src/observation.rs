@@ -27,7 +27,11 @@ pub(super) enum Action {
     Upload(Endpoint, u64),
     Listen(Endpoint),
     Resolve(Text, Vec<IpAddr>),
-    Write(String),
+    Write {
+        path: String,
+        /// Zero unless the call created the file.
+        created_inode: u64,
+    },
     /// A directory, and the number of files that were created and soon deleted in it.
     TemporaryFiles(Text, u32),
     ReadSecret(Text),
@@ -36,8 +40,7 @@ pub(super) enum Action {
         root: Root,
     },
     Fork,
-    /// A lineage event that involves a Unix socket or a job file.
-    UsePath(LineageEvent, String),
+    UseUnixSocket(LineageEvent, String),
 }
 
 /// An event queued for the journal.

@@ -3,6 +3,7 @@
 
 use prost::{Message as _, decode_length_delimiter};
 use tiercel_proto::v1::JournalEntry;
+use tiercel_proto::v1::journal_entry::Kind;
 
 use super::facts::ProcessId;
 
@@ -10,12 +11,14 @@ use super::facts::ProcessId;
 pub(super) struct Outline<'a> {
     encoded: &'a [u8],
     pub(super) time_micros: u64,
+    pub(super) kind: Kind,
+    pub(super) started_millis: u64,
     pub(super) origin: &'a [u8],
     /// The executable and the script.
     pub(super) programs: [&'a [u8]; 2],
     pub(super) target: &'a [u8],
-    /// Whether the entry has a lineage event, or the process or its parent has a role.
-    pub(super) has_event_or_role: bool,
+    pub(super) has_connection: bool,
+    pub(super) has_event: bool,
     pub(super) process: ProcessId,
     ancestors: &'a [u8],
     pub(super) cgroup: &'a [u8],
@@ -34,17 +37,20 @@ impl<'a> Outline<'a> {
         let mut facts: &[u8] = &[];
         while let Some((number, value)) = next_field(&mut entry) {
             match number {
+                2 => outline.kind = kind(value).unwrap_or_default(),
                 3 => outline.origin = value,
+                5 => outline.started_millis = varint(value),
                 10 => outline.programs[0] = value,
                 12 => outline.programs[1] = value,
                 14 => outline.target = value,
+                19 => outline.has_connection = true,
                 22 => facts = value,
                 _ => {}
             }
         }
         while let Some((number, value)) = next_field(&mut facts) {
             match number {
-                1 | 7 | 8 => outline.has_event_or_role = true,
+                1 => outline.has_event = true,
                 3 => outline.process = value.try_into().map_or(0, u64::from_le_bytes),
                 4 => outline.ancestors = value,
                 5 => outline.cgroup = value,
@@ -68,9 +74,17 @@ impl<'a> Outline<'a> {
 /// Returns an encoded entry's time, which is its first field.
 pub(super) fn time_micros(mut encoded: &[u8]) -> u64 {
     match next_field(&mut encoded) {
-        Some((1, value)) => decode_length_delimiter(value).unwrap_or_default() as u64,
+        Some((1, value)) => varint(value),
         _ => 0,
     }
+}
+
+fn varint(value: &[u8]) -> u64 {
+    decode_length_delimiter(value).unwrap_or_default() as u64
+}
+
+fn kind(value: &[u8]) -> Option<Kind> {
+    Kind::try_from(i32::from(*value.first()?)).ok()
 }
 
 /// Returns the next protobuf field's number and raw value.

@@ -24,7 +24,7 @@ use tiercel_proto::journal::is_secret_file;
 use tiercel_proto::v1::lineage_facts::Event as LineageEvent;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
-use super::facts::{JobFile, is_passive_socket, role};
+use super::facts::{is_hook, is_passive_socket, role};
 use super::observation::{Action, Observation};
 use super::root;
 use super::temporary_files::TemporaryFiles;
@@ -363,8 +363,8 @@ impl Recorder {
                 })
             }
             kinds::PROCEXIT => {
-                let is_program_exit = event.thread_id == event.process.pid
-                    && (event.process.exec_count > 0 || event.process.parent_pid == 1);
+                let is_program_exit =
+                    event.thread_id == event.process.pid && event.process.exec_count > 0;
                 let status = i32::try_from(event.result?).ok()?;
                 is_program_exit.then_some(Action::Exit(status))
             }
@@ -430,7 +430,7 @@ impl Recorder {
 
         let interval = event.time.0 / REQUEST_INTERVAL_NS;
         let should_record = !is_passive_socket(path) && self.is_new(event, (usage, path, interval));
-        should_record.then(|| Action::UsePath(usage, path.to_owned()))
+        should_record.then(|| Action::UseUnixSocket(usage, path.to_owned()))
     }
 
     fn file_action_for(&mut self, event: &Event) -> Option<Action> {
@@ -444,15 +444,11 @@ impl Recorder {
         };
         let view = resolved.unwrap_or(raw);
 
-        // A rename is both a removal and a write.
-        if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved)) {
-            if JobFile::from_path(&path).is_some() {
-                let removal = Action::UsePath(LineageEvent::Remove, path.into_owned());
-                self.push(event.time, &event.process, removal);
-            } else if matches!(event.kind, kinds::UNLINK | kinds::UNLINKAT) {
-                let mut temporary_files = self.queue.temporary_files.lock();
-                temporary_files.mark_unlinked(&event.process, &path);
-            }
+        if matches!(event.kind, kinds::UNLINK | kinds::UNLINKAT)
+            && let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved))
+        {
+            let mut temporary_files = self.queue.temporary_files.lock();
+            temporary_files.mark_unlinked(&event.process, &path);
         }
 
         if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathWritten)) {
@@ -461,19 +457,30 @@ impl Recorder {
             }
 
             // A new directory is empty, unlike one that was moved into place.
-            let persistence = Persistence::from_path(&path);
             let is_mkdir = matches!(event.kind, kinds::MKDIR | kinds::MKDIRAT);
-            if is_mkdir && persistence == Some(Persistence::Directory) {
+            if is_mkdir && Persistence::from_path(&path) == Some(Persistence::Directory) {
                 return None;
             }
 
             let path = name_on_node(event).map_or(path, |name| Cow::Borrowed(&**name));
 
-            // A job file may have been removed since this process last wrote it.
-            let should_record = persistence.and_then(JobFile::from_persistence).is_some()
-                || !self.hold_if_new(event, &path)
-                    && insert_recent(&mut self.recent, self.seed, &event.process, (true, &*path));
-            return should_record.then(|| Action::Write(path.into_owned()));
+            let is_created = raw.value(&FieldRef::plain(FieldId::EvtIsOpenCreate));
+            let created = event
+                .fd
+                .as_ref()
+                .filter(|_| is_created == Some(Value::Bool(true)));
+            let is_hook = is_hook(&path);
+            if created.is_some() && !is_hook && self.hold(event, &path) {
+                return None;
+            }
+
+            // A server may have last written a hook long before it was taken over.
+            let is_new = is_hook
+                || insert_recent(&mut self.recent, self.seed, &event.process, (true, &*path));
+            return is_new.then(|| Action::Write {
+                path: path.into_owned(),
+                created_inode: created.map_or(0, |fd| fd.inode),
+            });
         }
 
         let is_open = matches!(event.kind, kinds::OPEN | kinds::OPENAT | kinds::OPENAT2);
@@ -486,11 +493,7 @@ impl Recorder {
             .then(|| Action::ReadSecret(name_on_node(event).unwrap_or(secret).clone()))
     }
 
-    fn hold_if_new(&self, event: &Event, path: &str) -> bool {
-        let view = EventView::new(event, &self.context);
-        if view.value(&FieldRef::plain(FieldId::EvtIsOpenCreate)) != Some(Value::Bool(true)) {
-            return false;
-        }
+    fn hold(&self, event: &Event, path: &str) -> bool {
         if self.queue.temporary_files.lock().is_full() {
             self.queue.flush_temporary_files();
         }

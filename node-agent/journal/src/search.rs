@@ -194,7 +194,13 @@ impl Search {
 
         matches.entries += 1;
         matches.first_unix_micros = matches.first_unix_micros.min(time);
-        if latest_time(matches) <= time {
+
+        // A login is read from its beginning.
+        let is_better = match self.connection {
+            Some(_) => time == matches.first_unix_micros,
+            None => latest_time(matches) <= time,
+        };
+        if is_better {
             entry.origin.clear();
             entry.truncate(FIELD_BYTES_MAX);
             matches.latest = Some(entry);

@@ -51,6 +51,7 @@ struct Group {
 struct HeldFile {
     group: usize,
     created_at: Timestamp,
+    inode: u64,
     is_unlinked: bool,
 }
 
@@ -81,6 +82,7 @@ impl TemporaryFiles {
         let file = HeldFile {
             group: index,
             created_at: event.time,
+            inode: event.fd.as_ref().map_or(0, |fd| fd.inode),
             is_unlinked: false,
         };
         match self.held.insert(held_key(&event.process, path), file) {
@@ -129,8 +131,11 @@ impl TemporaryFiles {
                 if file.is_unlinked && root.as_ref().is_some_and(|root| root.lacks(path)) {
                     group.deleted += 1;
                 } else {
-                    observations
-                        .push(group.observation(file.created_at, Action::Write(path.clone())));
+                    let action = Action::Write {
+                        path: path.clone(),
+                        created_inode: file.inode,
+                    };
+                    observations.push(group.observation(file.created_at, action));
                 }
             }
         }

@@ -118,6 +118,7 @@ impl TestJournal {
             origins: vec![origin(user)],
             alerted: Vec::new(),
             since_unix_micros: now,
+            logins: Vec::new(),
         })
     }
 
@@ -431,6 +432,7 @@ fn full_backlog_prefers_the_lineage() {
             started_unix_millis: start / 1_000,
         }],
         since_unix_micros: start + 2 * SECOND,
+        logins: Vec::new(),
     }));
     assert_eq!(
         backlog[..3],

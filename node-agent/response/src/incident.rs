@@ -200,9 +200,17 @@ impl<'a> Incident<'a> {
                 .iter()
                 .filter(|member| member.relation != Relation::Server)
         };
-        let has_lineage = members().any(|member| allows_host || member.process.container.is_some());
+        let others = self
+            .lineage
+            .others
+            .iter()
+            .filter(|other| other.is_confirmed);
+        let has_lineage = members()
+            .map(|member| &member.process)
+            .chain(others.map(|other| &other.process))
+            .any(|process| allows_host || process.container.is_some());
         let has_login = (allows_host && self.is_login() || self.is_exec_session())
-            && members().any(|member| member.relation != Relation::Handoff);
+            && members().next().is_some();
 
         let whole = [(Target::Lineage, has_lineage), (Target::Login, has_login)].into_iter();
         let whole = whole
@@ -230,9 +238,8 @@ impl<'a> Incident<'a> {
             Target::Login if self.is_login() || self.is_exec_session() => {
                 describe_login(&self.first_origin())
             }
-            Target::Login | Target::Container | Target::Lineage => {
-                format!("the incident's {target}")
-            }
+            Target::Login | Target::Container => format!("the incident's {target}"),
+            Target::Lineage => "the selected processes".to_owned(),
         }
     }
 
@@ -257,7 +264,9 @@ impl<'a> Incident<'a> {
             (Action::Kill, Target::Container) => "A container with a restart policy starts again.",
             (Action::Isolate | Action::Pause, Target::Container) if is_in_pod => {
                 "A replacement pod isn't covered. Kubernetes restarts the container if its \
-                 liveness probe fails."
+                 liveness probe fails. Until a readiness probe fails, the pod keeps receiving its \
+                 share of a Service's traffic; to take it out, remove the label that the Service \
+                 selects."
             }
             (Action::Isolate | Action::Pause, Target::Container) => {
                 "A restarted or replacement container isn't covered."

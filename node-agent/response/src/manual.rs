@@ -1,13 +1,12 @@
 //! Handles manual responses, which users request through the cluster, by forwarding them to the
 //! responder. These requests are untrusted.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_agent_host::clock::boot_ns;
 use tiercel_agent_journal::Tracer;
-use tiercel_detection::event::Process;
+use tiercel_detection::event::{Process, ProcessKey};
 use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::response::{Action, Record, Target};
 use tiercel_proto::v1;
@@ -23,7 +22,7 @@ use super::{ResponderHandle, ResponseError};
 
 /// Limits that make a result fit in one message.
 const PROCESSES_SHOWN_MAX: usize = 50;
-const OPEN_ENDS_SHOWN_MAX: usize = 20;
+const CAVEATS_SHOWN_MAX: usize = 20;
 const REASON_BYTES_MAX: usize = 300;
 
 const ANCESTORS_MAX: usize = 16;
@@ -161,7 +160,7 @@ impl ResponderHandle {
                 entry,
                 Leftovers {
                     survivors: selection.excluded,
-                    open_ends: selection.open_ends,
+                    caveats: selection.caveats,
                 },
             ),
         };
@@ -169,7 +168,7 @@ impl ResponderHandle {
             processes: u32::try_from(selection.members.len()).unwrap_or(u32::MAX),
             affected: list_processes(selection.members),
             survivors: list_processes(leftovers.survivors),
-            open_ends: list_open_ends(leftovers.open_ends),
+            caveats: list_caveats(leftovers.caveats),
             warning: resolved.warning.to_owned(),
             ..to_result(&entry.record)
         })
@@ -198,6 +197,7 @@ impl ResponderHandle {
             } else {
                 Extent::Lineage {
                     is_login: incident.is_login(),
+                    previewed: request.previewed.iter().map(previewed_process).collect(),
                 }
             },
             origins: incident.justifying_origins(process.map(Arc::as_ref))?,
@@ -290,28 +290,30 @@ fn to_result(record: &Record) -> v1::ResponseResult {
     }
 }
 
-/// Lists one process for each inferred link first, so that truncation doesn't hide a link.
+fn previewed_process(process: &v1::PreviewedProcess) -> (ProcessKey, bool) {
+    let key = ProcessKey {
+        pid: process.pid,
+        started_boot_ns: process.started_boot_nanos,
+    };
+    (key, process.is_checked)
+}
+
 fn list_processes(members: Vec<Member>) -> Vec<v1::TargetProcess> {
-    let mut reasons = BTreeSet::from([String::new()]);
-    let (links, others): (Vec<_>, Vec<_>) = members
-        .into_iter()
-        .partition(|member| reasons.insert(member.handoff.clone()));
-    let shown = links.into_iter().chain(others).take(PROCESSES_SHOWN_MAX);
+    let shown = members.into_iter().take(PROCESSES_SHOWN_MAX);
     shown
         .map(|member| v1::TargetProcess {
             pid: member.instance.pid,
             command_line: member.command,
-            handoff: truncate_reason(member.handoff),
         })
         .collect()
 }
 
-fn list_open_ends(mut open_ends: Vec<String>) -> Vec<String> {
-    if open_ends.len() > OPEN_ENDS_SHOWN_MAX {
-        let omitted = open_ends.split_off(OPEN_ENDS_SHOWN_MAX).len();
-        open_ends.push(format!("and {omitted} more"));
+fn list_caveats(mut caveats: Vec<String>) -> Vec<String> {
+    if caveats.len() > CAVEATS_SHOWN_MAX {
+        let omitted = caveats.split_off(CAVEATS_SHOWN_MAX).len();
+        caveats.push(format!("and {omitted} more"));
     }
-    open_ends.into_iter().map(truncate_reason).collect()
+    caveats.into_iter().map(truncate_reason).collect()
 }
 
 fn truncate_reason(mut reason: String) -> String {

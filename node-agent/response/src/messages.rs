@@ -92,7 +92,7 @@ pub(super) struct Decision {
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct Leftovers {
     pub(super) survivors: Vec<Member>,
-    pub(super) open_ends: Vec<String>,
+    pub(super) caveats: Vec<String>,
 }
 
 /// A record and the origin that determines its incident.
@@ -206,13 +206,13 @@ pub(super) enum ActionScope {
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Selection {
     pub(super) members: Vec<Member>,
-    /// Related processes that aren't part of the target, such as a login's handoffs. The action is
+    /// Related processes that aren't part of the target, such as one that runs a planted file. The action is
     /// incomplete while they run.
     pub(super) excluded: Vec<Member>,
     /// The PIDs of all processes in the table that aren't members.
     pub(super) bystanders: BTreeSet<u32>,
     /// Any of these makes the action incomplete.
-    pub(super) open_ends: Vec<String>,
+    pub(super) caveats: Vec<String>,
 }
 
 impl Selection {
@@ -230,8 +230,6 @@ pub(super) struct Member {
     pub(super) container: Option<ContainerNames>,
     /// Masked and truncated.
     pub(super) command: String,
-    /// The reason for an inferred link, or empty.
-    pub(super) handoff: String,
 }
 
 /// Identifies a process uniquely, even across PID reuse.

@@ -356,6 +356,7 @@ impl Policies {
 
 fn lineage_roots(info: AlertInfo<'_>, origin: &Origin) -> v1::LineageRoots {
     v1::LineageRoots {
+        logins: Vec::new(),
         origins: vec![v1::OriginFields {
             fields: origin.clone(),
         }],

@@ -5,10 +5,9 @@ use std::sync::Arc;
 use std::time::Instant;
 
 use tiercel_agent_host::clock::boot_ns;
-use tiercel_agent_journal::Tracer;
+use tiercel_agent_journal::{Lineage, Tracer};
 use tiercel_alert::{Redactor, SharedSession};
 use tiercel_detection::event::{INIT_PID, LINEAGE_DEPTH_MAX, Origin, Process, ProcessKey};
-use tiercel_proto::v1::open_end::Kind;
 use tiercel_proto::v1::{LineageRoots, Relation};
 
 use super::config::Protect;
@@ -34,7 +33,7 @@ pub(super) struct Selector {
     past_members: BTreeSet<ProcessKey>,
     /// The cgroups of the members that init started as services.
     units: BTreeSet<String>,
-    /// Open ends for the jobs and units that started members, other than handoffs.
+    /// Caveats about the jobs and units that started members.
     launchers: BTreeSet<String>,
     created_boot_ns: u64,
 }
@@ -78,16 +77,8 @@ impl Selector {
         protect: &Protect,
     ) -> Selection {
         let lineage = self.tracer.as_mut().map(|tracer| tracer.lineage(table));
-        let (related, mut open_ends) = lineage
-            .map(|lineage| (lineage.members, lineage.open_ends))
-            .unwrap_or_default();
-        let related =
-            BTreeMap::from_iter(related.iter().map(|member| (member.process.key, member)));
-        let relation = |process: &Process| {
-            related
-                .get(&process.key)
-                .map_or(Relation::Unrelated, |member| member.relation)
-        };
+        let lineage = lineage.unwrap_or_default();
+        let standings = standings(&lineage);
 
         // Parents must be visited before their children.
         let mut oldest_first = Vec::from_iter(table);
@@ -97,13 +88,12 @@ impl Selector {
         let mut member_pids = BTreeSet::new();
         let mut protected = Vec::new();
         for process in oldest_first {
-            let link = related.get(&process.key);
-            let describe = || member(process, link.map_or("", |link| &link.handoff), redactor);
-            let is_included = self.includes(process, relation(process), &member_pids);
+            let standing = standings.get(&process.key).copied();
+            let is_included = self.includes(process, standing, &member_pids);
             if is_included && !protected.iter().any(|key| process.fork_chain.contains(key)) {
-                selection.members.push(describe());
+                selection.members.push(member(process, redactor));
                 member_pids.insert(process.pid);
-                self.remember(process, relation(process), table);
+                self.remember(process, table);
                 if self.protects_descendants(process, protect) {
                     protected.push(process.key);
                 }
@@ -111,25 +101,36 @@ impl Selector {
             }
 
             selection.bystanders.insert(process.key.pid);
-            let has_alerted = link.is_some_and(|link| link.alerted);
-            if is_included || self.leaves_behind(process, relation(process), has_alerted) {
-                selection.excluded.push(describe());
+            if is_included || self.leaves_behind(process, standing) {
+                selection.excluded.push(member(process, redactor));
             }
         }
 
-        open_ends.retain(|end| match self.extent {
-            Extent::Single(_) => false,
-            Extent::Tree(_) | Extent::Cgroup(_) => end.kind() == Kind::PendingJob,
-            Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => true,
-        });
-        open_ends.sort_by_key(|end| end.kind() == Kind::MissingData);
-        let descriptions = open_ends.into_iter().map(|end| end.description);
-        selection.open_ends = self.launchers.iter().cloned().chain(descriptions).collect();
+        selection.caveats = self.launchers.iter().cloned().collect();
+        if self.relies_on_journal() {
+            let gaps = lineage.gaps.iter();
+            selection
+                .caveats
+                .extend(gaps.map(|gap| format!("processes may be missing: {gap}")));
+        }
         selection
     }
 
-    fn includes(&self, process: &Process, relation: Relation, member_pids: &BTreeSet<i64>) -> bool {
-        let is_observed = matches!(relation, Relation::Descendant | Relation::SessionStartup);
+    fn relies_on_journal(&self) -> bool {
+        match &self.extent {
+            Extent::Single(_) | Extent::Tree(_) | Extent::Cgroup(_) => false,
+            Extent::LoginOf(_) | Extent::Login => true,
+            Extent::Lineage { previewed, .. } => previewed.is_empty(),
+        }
+    }
+
+    fn includes(
+        &self,
+        process: &Process,
+        standing: Option<Standing>,
+        member_pids: &BTreeSet<i64>,
+    ) -> bool {
+        let is_observed = standing == Some(Standing::Tracked);
         let is_child = process.parent_pid > 0 && member_pids.contains(&process.parent_pid);
         match &self.extent {
             Extent::Single(key) => process.key == *key,
@@ -147,7 +148,37 @@ impl Selector {
             }
             Extent::Cgroup(cgroup) => is_within(&process.cgroup, cgroup),
             Extent::Login => is_observed,
-            Extent::Lineage { .. } => is_observed || relation == Relation::Handoff,
+            Extent::Lineage { previewed, .. } => self.is_chosen(process, standing, previewed),
+        }
+    }
+
+    /// The cluster can choose only among the processes that the node itself lists.
+    fn is_chosen(
+        &self,
+        process: &Process,
+        standing: Option<Standing>,
+        previewed: &BTreeMap<ProcessKey, bool>,
+    ) -> bool {
+        let is_tracked = standing == Some(Standing::Tracked);
+        match nearest_choice(process, previewed) {
+            // A fork loop soon leaves every known ancestor behind.
+            None => {
+                is_tracked
+                    && (previewed.is_empty() || process.fork_chain.len() >= LINEAGE_DEPTH_MAX)
+            }
+            Some((_, false)) => false,
+            Some((key, true)) if is_tracked || key == process.key => standing.is_some(),
+            // An untracked descendant of a tracked process is a service or someone else's window.
+            Some((ancestor, true)) => {
+                standing.is_some()
+                    && previewed
+                        .keys()
+                        .all(|key| key.started_boot_ns <= process.key.started_boot_ns)
+                    && !self
+                        .tracer
+                        .as_ref()
+                        .is_some_and(|tracer| tracer.is_tracked(ancestor))
+            }
         }
     }
 
@@ -171,7 +202,7 @@ impl Selector {
         has_known_ancestor && !has_other_origin || continues_fork_loop
     }
 
-    fn remember(&mut self, member: &Process, relation: Relation, table: &[Arc<Process>]) {
+    fn remember(&mut self, member: &Process, table: &[Arc<Process>]) {
         if matches!(self.extent, Extent::Tree(_) | Extent::LoginOf(_)) {
             self.past_members.insert(member.key);
         }
@@ -186,10 +217,8 @@ impl Selector {
             self.units.insert(member.cgroup.to_string());
         }
 
-        // The lineage knows whether a handoff's job or unit is still pending.
-        if relation != Relation::Handoff
-            && matches!(self.extent, Extent::Tree(_) | Extent::Lineage { .. })
-        {
+        // For a lineage, the assessment lists the job or unit.
+        if matches!(self.extent, Extent::Tree(_)) {
             if matches!(member.origin.as_deref(), Some(Origin::Job { .. })) {
                 self.launchers
                     .insert("its scheduled job may run again".to_owned());
@@ -205,12 +234,12 @@ impl Selector {
     fn protects_descendants(&self, member: &Process, protect: &Protect) -> bool {
         !matches!(
             self.extent,
-            Extent::Cgroup(_) | Extent::Lineage { is_login: true }
+            Extent::Cgroup(_) | Extent::Lineage { is_login: true, .. }
         ) && protection::for_program(&identity(member, None), None, protect).is_some()
     }
 
     /// Returns whether a process outside the target may carry on the target's activity.
-    fn leaves_behind(&self, process: &Process, relation: Relation, has_alerted: bool) -> bool {
+    fn leaves_behind(&self, process: &Process, standing: Option<Standing>) -> bool {
         let is_new = process.key.started_boot_ns > self.created_boot_ns;
         match &self.extent {
             Extent::Single(_) | Extent::Cgroup(_) => false,
@@ -228,11 +257,55 @@ impl Selector {
                         == (root.parent_pid, &root.command_line)
             }
             Extent::LoginOf(root) if is_same_login(root, process) => true,
+            Extent::Lineage { previewed, .. }
+                if let Some((key, is_checked)) = nearest_choice(process, previewed) =>
+            {
+                is_checked && key == process.key
+            }
+            Extent::Lineage { .. } if standing == Some(Standing::Tracked) => true,
             Extent::LoginOf(_) | Extent::Login | Extent::Lineage { .. } => {
-                relation == Relation::Handoff || relation == Relation::Server && has_alerted
+                standing == Some(Standing::Suspect)
             }
         }
     }
+}
+
+/// Where a process appears in an assessment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Standing {
+    Tracked,
+    /// It has strong evidence against it, or is a server that alerted.
+    Suspect,
+    New,
+}
+
+fn standings(lineage: &Lineage) -> BTreeMap<ProcessKey, Standing> {
+    let tracked = lineage
+        .members
+        .iter()
+        .filter(|member| member.relation != Relation::Server);
+    let others = lineage.others.iter().filter(|other| other.is_confirmed);
+    let others = others.map(|other| {
+        let is_suspect = matches!(other.relation, Relation::Inferred | Relation::Server);
+        let standing = if is_suspect {
+            Standing::Suspect
+        } else {
+            Standing::New
+        };
+        (other.process.key, standing)
+    });
+    others
+        .chain(tracked.map(|member| (member.process.key, Standing::Tracked)))
+        .collect()
+}
+
+/// Returns the process or its nearest ancestor that the user saw, and whether they checked it.
+fn nearest_choice(
+    process: &Process,
+    previewed: &BTreeMap<ProcessKey, bool>,
+) -> Option<(ProcessKey, bool)> {
+    let mut chain = std::iter::once(&process.key).chain(&*process.fork_chain);
+    chain.find_map(|key| Some((*key, *previewed.get(key)?)))
 }
 
 fn is_started_as_service(process: &Process) -> bool {
@@ -326,7 +399,59 @@ mod tests {
     }
 
     #[test]
-    fn job_or_unit_remains_an_open_end_after_its_process_exits() {
+    fn kill_covers_checked_processes_and_their_new_descendants() {
+        let started = |pid, ancestors: &[u32]| {
+            let key = |pid: u32| ProcessKey {
+                pid,
+                started_boot_ns: pid.into(),
+            };
+            Process {
+                key: key(pid),
+                fork_chain: ancestors.iter().copied().map(key).collect(),
+                ..Process::unknown(pid)
+            }
+        };
+        let previewed = [(10, true), (11, false), (12, true)]
+            .map(|(pid, is_checked)| (started(pid, &[]).key, is_checked));
+        let extent = Extent::Lineage {
+            is_login: true,
+            previewed: previewed.into(),
+        };
+        let selector = Selector::for_policy(extent, None);
+
+        let (tracked, new) = (Some(Standing::Tracked), Some(Standing::New));
+        for (pid, ancestors, standing, expected, reason) in [
+            (10, &[][..], tracked, true, "checked"),
+            (
+                11,
+                &[10],
+                tracked,
+                false,
+                "unchecked below a checked parent",
+            ),
+            (12, &[], new, true, "checked by the user"),
+            (12, &[], None, false, "not in the node's own lists"),
+            (20, &[12], new, true, "started by a checked process"),
+            (
+                21,
+                &[11, 10],
+                tracked,
+                false,
+                "started by an unchecked process",
+            ),
+            (22, &[], tracked, false, "logged in after the preview"),
+            (9, &[], tracked, false, "tracked only since the preview"),
+            (9, &[12], new, false, "already running, but never shown"),
+            (9, &[], new, false, "never shown"),
+        ] {
+            let is_included =
+                selector.includes(&started(pid, ancestors), standing, &BTreeSet::new());
+            assert_eq!(is_included, expected, "{reason}");
+        }
+    }
+
+    #[test]
+    fn job_or_unit_remains_a_caveat_after_its_process_exits() {
         let job = Origin::Job {
             user: Arc::default(),
             name: "sync".into(),
@@ -348,7 +473,7 @@ mod tests {
             let mut selector = Selector::for_policy(Extent::Tree(Arc::clone(&root)), None);
             selector.select(&[root], None, &Protect::default());
             assert_eq!(
-                selector.select(&[], None, &Protect::default()).open_ends,
+                selector.select(&[], None, &Protect::default()).caveats,
                 [expected]
             );
         }

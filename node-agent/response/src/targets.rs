@@ -1,5 +1,6 @@
 //! Describes the target that a process identifies: the process itself, its login or its container.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tiercel_agent_host::credentials::Credentials;
@@ -41,10 +42,13 @@ pub(super) enum Extent {
     /// The login or exec session that a process belongs to.
     LoginOf(Arc<Process>),
     Cgroup(String),
-    /// The incident's login: its lineage, without handoffs.
+    /// The incident's login, which consists of its tracked processes.
     Login,
     Lineage {
         is_login: bool,
+        /// Whether the user checked each process that they saw. If empty, the target is all tracked
+        /// processes.
+        previewed: BTreeMap<ProcessKey, bool>,
     },
 }
 
@@ -217,13 +221,12 @@ pub(super) fn describe_login(origin: &OriginFields) -> String {
     }
 }
 
-pub(super) fn member(process: &Process, handoff: &str, redactor: Option<&Redactor>) -> Member {
+pub(super) fn member(process: &Process, redactor: Option<&Redactor>) -> Member {
     Member {
         instance: instance(process.key),
         cgroup: process.cgroup.to_string(),
         container: container_names(process),
         command: command(process, redactor),
-        handoff: handoff.to_owned(),
     }
 }
 

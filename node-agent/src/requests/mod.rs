@@ -1,12 +1,12 @@
-//! Handles requests from the cluster: journal searches, process listings, watches and manual
+//! Handles requests from the cluster: journal searches, assessments, watches and manual
 //! response actions.
 //!
 //! The uplink runs each request on a blocking thread. Results are redacted like alerts. Flags and
 //! watches can only raise alerts. The responder performs only the actions that the node's
 //! configuration allows, and all other requests are read-only.
 
+mod assessment;
 mod flag;
-mod processes;
 mod watches;
 
 use std::io;
@@ -35,11 +35,14 @@ use crate::detect::actor::{ListProcesses, SetWatches};
 /// machine.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Time limit for the journal thread to answer. It leaves time to answer with an open end.
+/// Time limit for the journal thread to answer. It leaves time to answer with a gap.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// An action misses whatever isn't read in time, so it may take longer than a listing.
+/// An action misses whatever isn't read in time, so it may take longer than an assessment.
 const RESPONSE_LOAD_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// Time limit for an assessment to look up files and sockets.
+const LOOKUPS_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Each search is charged this multiple of its duration against [`SEARCH_BUDGET`]. As a result,
 /// searches use at most a tenth of a core on average.
@@ -80,8 +83,8 @@ pub struct Requests {
     journal: Option<Journal>,
     /// Locked for the duration of a search, so only one runs at a time.
     search_budget: Mutex<TimeBudget>,
-    /// The same allowance for the journal reads of process listings. Responses aren't limited.
-    listing_budget: parking_lot::Mutex<TimeBudget>,
+    /// The same allowance for the journal reads of assessments. Responses aren't limited.
+    assessment_budget: parking_lot::Mutex<TimeBudget>,
     detect: Recipient<ListProcesses>,
     flagger: Flagger,
     watches: WatchUpdater,
@@ -104,7 +107,7 @@ impl Requests {
         Self {
             journal,
             search_budget: Mutex::default(),
-            listing_budget: parking_lot::Mutex::default(),
+            assessment_budget: parking_lot::Mutex::default(),
             detect,
             flagger,
             watches: WatchUpdater::new(config, watches),
@@ -181,7 +184,7 @@ impl Requests {
         Ok(table)
     }
 
-    /// Once `budget` is spent, only the newest entries are read, and the rest is an open end.
+    /// Once `budget` is spent, only the newest entries are read, and the rest is a gap.
     fn tracer(
         &self,
         roots: &v1::LineageRoots,
@@ -219,35 +222,37 @@ impl Requests {
         Ok(tracer)
     }
 
-    fn list_processes(
+    fn assess(
         &self,
-        request: &v1::ListProcesses,
+        request: v1::Assess,
         deadline: Instant,
-    ) -> Result<v1::RunningProcesses, RequestError> {
-        let roots = request.roots.clone().unwrap_or_default();
-        let mut tracer = self.tracer(&roots, Some(&self.listing_budget), deadline)?;
+    ) -> Result<v1::Assessment, RequestError> {
+        let roots = request.roots.unwrap_or_default();
+        let mut tracer = self.tracer(&roots, Some(&self.assessment_budget), deadline)?;
         let table = self.process_table(deadline)?;
         let lineage = tracer.lineage(&table);
 
         let responder = self.responder.as_ref();
         let incident = self.incident(&roots, &lineage, &table);
-        let capabilities = responder.map(|responder| responder.capabilities(incident));
-        let mut listing = processes::list(
-            lineage,
-            capabilities,
-            self.redactor.as_ref(),
-            responder,
-            deadline,
-        );
-
+        let mut response = responder.map(|responder| responder.capabilities(incident));
         if responder.is_none() && self.is_response_configured {
             let error = "responder failed to start; check the agent's health".to_owned();
-            listing.response = Some(v1::ResponseCapabilities {
+            response = Some(v1::ResponseCapabilities {
                 error,
                 ..Default::default()
             });
         }
-        Ok(listing)
+
+        let assessor = assessment::Assessor {
+            tracer: &tracer,
+            redactor: self.redactor.as_ref(),
+            responder,
+            deadline: deadline.min(Instant::now() + LOOKUPS_TIMEOUT),
+        };
+        Ok(v1::Assessment {
+            response,
+            ..assessor.assess(lineage, &table)
+        })
     }
 
     fn incident<'a>(
@@ -276,10 +281,29 @@ impl Requests {
         deadline: Instant,
     ) -> Result<v1::ResponseResult, RequestError> {
         let responder = self.responder()?;
-        let roots = request.roots.clone().unwrap_or_default();
+        let mut roots = request.roots.clone().unwrap_or_default();
         let mut tracer = self.tracer(&roots, None, deadline)?;
         let table = self.process_table(deadline)?;
         let lineage = tracer.lineage(&table);
+
+        // A login from another node may not have alerted here. The responder acts only on origins
+        // that have, so that no action goes without an incident.
+        if roots.origins.is_empty()
+            && let Some((origin, entry)) = tracer.first_login()
+        {
+            let flag = v1::FlagEntry {
+                entry: entry.id(),
+                author: request.requester.clone().unwrap_or_default().author,
+            };
+            let excerpt = v1::JournalExcerpt {
+                origin: Some(origin.clone()),
+                entries: vec![entry.clone()],
+                ..Default::default()
+            };
+            self.flagger
+                .flag(flag, excerpt, &table, Some(responder), deadline)?;
+            roots.origins.push(origin);
+        }
 
         let incident = self.incident(&roots, &lineage, &table);
         Ok(responder.respond(&request, incident, tracer, deadline)?)
@@ -308,9 +332,9 @@ impl RequestHandler for Requests {
             agent_request::Kind::FlagEntry(request) => self
                 .flag(request, deadline)
                 .map(agent_response::Kind::FlaggedEntry),
-            agent_request::Kind::ListProcesses(request) => self
-                .list_processes(&request, deadline)
-                .map(agent_response::Kind::RunningProcesses),
+            agent_request::Kind::Assess(request) => self
+                .assess(request, deadline)
+                .map(agent_response::Kind::Assessment),
             agent_request::Kind::Respond(request) => self
                 .respond(request, deadline)
                 .map(agent_response::Kind::ResponseResult),

@@ -217,7 +217,8 @@ impl Connection {
                         self.handler.start(request, &requests);
                     }
                     Ok(Some(response)) => {
-                        let event = response.kind.map_or(ConnectionEvent::UnknownMessage, ConnectionEvent::Response);
+                        let kind = response.kind.map(Box::new);
+                        let event = kind.map_or(ConnectionEvent::UnknownMessage, ConnectionEvent::Response);
                         self.report(attempt, event).await;
                     }
                     Ok(None) => return "aggregator closed the stream".to_owned(),

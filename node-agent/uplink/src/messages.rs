@@ -89,7 +89,7 @@ pub(super) enum ConnectionEvent {
         /// The name in the agent's certificate.
         name: String,
     },
-    Response(v1::forward_response::Kind),
+    Response(Box<v1::forward_response::Kind>),
     /// The aggregator sent a message or request of an unknown type.
     UnknownMessage,
     /// Another member is ready for the agent.

@@ -338,7 +338,7 @@ impl Worker {
             }
             ConnectionEvent::UnknownMessage => self.stats.unknown_messages += 1,
             ConnectionEvent::Response(response) => {
-                if let Some(input) = self.handle_response(response) {
+                if let Some(input) = self.handle_response(*response) {
                     self.apply(input, now);
                 }
             }

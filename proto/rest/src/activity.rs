@@ -1,4 +1,4 @@
-//! Incident activity, running processes and journal searches.
+//! Incident activity and journal searches.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -6,8 +6,8 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use crate::MissingHost;
 use crate::string_enum::string_enum;
-use crate::{HostResponse, MissingHost, ResponseTarget};
 
 /// An incident's activity, reconstructed from alerts and host journals.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
@@ -22,10 +22,6 @@ pub struct Activity {
     pub gaps: Vec<String>,
     /// Indicators to search for on other hosts.
     pub indicators: Vec<Indicator>,
-    /// Files that were changed or read and may need to be removed, restored or replaced.
-    pub cleanup: Vec<CleanupItem>,
-    /// Number of files omitted from `cleanup`.
-    pub cleanup_omitted: usize,
 }
 
 /// A container. Fields that are unknown or don't apply are empty.
@@ -73,7 +69,7 @@ impl fmt::Display for Container {
 }
 
 /// Returns a phrase such as `on web-1` or `in container app of pod shop/cart-0`.
-fn describe_location(hostname: &str, container: Option<&Container>) -> String {
+pub(crate) fn describe_location(hostname: &str, container: Option<&Container>) -> String {
     match container {
         None => format!("on {hostname}"),
         Some(container) if container.pod.is_empty() => format!("in {container} on {hostname}"),
@@ -83,7 +79,7 @@ fn describe_location(hostname: &str, container: Option<&Container>) -> String {
 
 string_enum! {
     /// How a process relates to an incident's lineage. `descendant`: a root of the lineage, or one
-    /// of its descendants. `handoff`: inferred to have been started at the lineage's request.
+    /// of its descendants. `inferred`: not tracked, but there is strong evidence against it.
     /// `session_startup`: part of setting up a login. `server`: the server that was the entry
     /// point. `runtime`: the container runtime or a pod's sandbox. `probe`: a pod's probe or
     /// lifecycle hook. `unrelated`: not known to be involved.
@@ -92,7 +88,7 @@ string_enum! {
         Server = "server",
         SessionStartup = "session_startup",
         Descendant = "descendant",
-        Handoff = "handoff",
+        Inferred = "inferred",
         Runtime = "runtime",
         Probe = "probe",
     }
@@ -124,8 +120,8 @@ pub struct Command {
     pub program: String,
     /// How the process relates to the incident's lineage.
     pub relation: LineageRelation,
-    /// The reason for an inferred link, such as `started by the at job that PID 412 created`.
-    pub handoff: Option<String>,
+    /// The reason for an inferred link, such as `started from /tmp/x, which PID 412 wrote`.
+    pub evidence: Option<String>,
     /// How the last run exited if it failed, such as `exit status 1` or `signal 9`.
     pub failure: Option<String>,
     /// The findings that the command triggered, as indexes into the incident's `timeline`.
@@ -203,7 +199,7 @@ impl Command {
             ));
         }
         details.extend(self.failure.clone());
-        details.extend(self.handoff.clone());
+        details.extend(self.evidence.iter().map(|text| format!("inferred: {text}")));
         details
     }
 
@@ -266,190 +262,6 @@ string_enum! {
         Url = "url",
         Domain = "domain",
         Address = "address",
-    }
-}
-
-/// A file that was changed or read during an incident.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct CleanupItem {
-    /// Why the file matters.
-    pub kind: CleanupKind,
-    /// The path as seen by the process.
-    pub path: String,
-    /// The host.
-    pub hostname: String,
-    /// The container that the process ran in, if any.
-    pub container: Option<Container>,
-    /// The first command that changed or read the file.
-    pub command: String,
-}
-
-impl CleanupItem {
-    /// Returns a phrase that names the container or host.
-    pub fn location(&self) -> String {
-        describe_location(&self.hostname, self.container.as_ref())
-    }
-}
-
-string_enum! {
-    /// Why a file needs attention. A `secret` is a credential file that was read. The other kinds
-    /// are files that were written: `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a
-    /// service or timer), `account` (users, groups or privileges), `startup` (a file that is read
-    /// at every login or program start, or a Git hook), `program` (a system program, library or
-    /// web script, or a file that was also executed or made setuid), `config` (a configuration
-    /// file), `copy` (a copy of a secret, made by a program such as `cp`) and `other`.
-    pub enum CleanupKind {
-        Key = "key",
-        Job = "job",
-        Unit = "unit",
-        Account = "account",
-        Startup = "startup",
-        Program = "program",
-        Config = "config",
-        Secret = "secret",
-        Copy = "copy",
-        Other = "other",
-    }
-}
-
-/// Processes in an incident's lineage that are still running.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct RunningProcesses {
-    /// The overall result of the check.
-    pub status: LineageStatus,
-    /// The status as a sentence that follows the incident's `summary`, such as `It is still
-    /// running.` Empty if the status is `not_applicable`.
-    pub summary: String,
-    /// When the agents were queried.
-    pub checked_at: String,
-    /// Up to 100 processes per host. Processes that triggered an alert are listed first, and
-    /// other server processes last.
-    pub processes: Vec<RunningProcess>,
-    /// Total number of processes, including any that aren't listed.
-    pub total: u64,
-    /// Reasons why the list may be incomplete, or why more processes may start.
-    pub open_ends: Vec<OpenEnd>,
-    /// Number of hosts that responded.
-    pub hosts_checked: usize,
-    /// Whether the check covered all of the incident's alerts. If not, processes and hosts may be
-    /// missing.
-    pub alerts_complete: bool,
-    /// Hosts involved in the incident whose processes couldn't be listed.
-    pub missing: Vec<MissingHost>,
-    /// The manual response actions available on each host that responded.
-    pub response: Vec<HostResponse>,
-}
-
-impl RunningProcesses {
-    /// Describes the open ends and everything that couldn't be checked.
-    pub fn caveats(&self) -> Vec<String> {
-        let mut caveats = Vec::new();
-        for end in &self.open_ends {
-            caveats.push(format!("{}: {}", end.hostname, end.description));
-        }
-        for host in &self.missing {
-            caveats.push(format!("couldn't check {}: {}", host.hostname, host.reason));
-        }
-        if !self.alerts_complete {
-            caveats.push("only some of the incident's alerts were checked".to_owned());
-        }
-        caveats
-    }
-}
-
-string_enum! {
-    /// Whether an incident's lineage is still active. `pending`: no process was found, but a job or
-    /// unit can start one. `inconclusive`: no process was found, but the check was incomplete.
-    /// `stopped`: a complete check found no process and no open end. `not_applicable`: the alerts
-    /// aren't about processes.
-    pub enum LineageStatus {
-        Running = "running",
-        Pending = "pending",
-        Inconclusive = "inconclusive",
-        Stopped = "stopped",
-        NotApplicable = "not_applicable",
-    }
-}
-
-/// A place where an incident's lineage may continue.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct OpenEnd {
-    /// The host.
-    pub hostname: String,
-    /// The type of open end.
-    pub kind: OpenEndKind,
-    /// What is pending or unknown.
-    pub description: String,
-}
-
-string_enum! {
-    /// The type of an open end: a job, timer or unit that can start a process, a handoff that
-    /// couldn't be followed, or missing data.
-    pub enum OpenEndKind {
-        PendingJob = "pending_job",
-        UnfollowedHandoff = "unfollowed_handoff",
-        MissingData = "missing_data",
-    }
-}
-
-/// A running process.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct RunningProcess {
-    /// The host.
-    pub hostname: String,
-    /// The container that the process runs in, if any.
-    pub container: Option<Container>,
-    /// The PID on the host.
-    pub pid: u32,
-    /// When the process was started.
-    pub started_at: String,
-    /// The effective user.
-    pub user: String,
-    /// The command line.
-    pub command: String,
-    /// The first eight IP sockets, shown as `CLIENT->SERVER` for connections and as the local
-    /// address otherwise.
-    pub sockets: Vec<String>,
-    /// Whether the process triggered one of the incident's alerts.
-    pub alerted: bool,
-    /// How the process relates to the incident's lineage.
-    pub relation: LineageRelation,
-    /// The reason for an inferred link, such as `started by the at job that PID 412 created`.
-    pub handoff: Option<String>,
-    /// An ID for targeting the process in response actions. Unlike a PID, it is not reused on the
-    /// host.
-    pub id: String,
-    /// The response targets that the host allows for this process.
-    pub targets: Vec<ResponseTarget>,
-}
-
-impl RunningProcess {
-    /// Returns whether this is a server that triggered no alert. It is expected to keep running.
-    pub fn is_only_entry_point(&self) -> bool {
-        self.relation == LineageRelation::Server && !self.alerted
-    }
-
-    /// Describes the process in phrases such as `PID 412 on web-1`.
-    pub fn details(&self) -> Vec<String> {
-        let is_server = self.relation == LineageRelation::Server;
-        let mut details = vec![
-            format!("PID {} on {}", self.pid, self.hostname),
-            self.user.clone(),
-        ];
-        details.extend(
-            self.container
-                .iter()
-                .map(|container| format!("in {container}")),
-        );
-        details.extend(self.sockets.iter().cloned());
-        details.extend(is_server.then(|| "entry point".to_owned()));
-        details.extend(self.handoff.clone());
-        details.extend(self.alerted.then(|| "alerted".to_owned()));
-        details
     }
 }
 

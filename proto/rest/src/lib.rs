@@ -17,6 +17,7 @@ mod accounts;
 mod activity;
 mod agents;
 mod alerts;
+mod assessment;
 mod bundles;
 mod cluster;
 mod common;
@@ -38,10 +39,9 @@ pub use accounts::{
     PasswordLink, PasswordReset, Role, Session, Token, TokenAdded, Tokens, User, UserChange, Users,
 };
 pub use activity::{
-    Activity, ActivityMatch, ActivitySearch, CleanupItem, CleanupKind, Command, Container,
-    EntryReference, FlaggedEntry, IncidentMatch, IncidentMatches, Indicator, IndicatorKind,
-    JournalExcerpt, LineageRelation, LineageStatus, NewActivitySearch, OpenEnd, OpenEndKind,
-    RunningProcess, RunningProcesses, SearchedHost,
+    Activity, ActivityMatch, ActivitySearch, Command, Container, EntryReference, FlaggedEntry,
+    IncidentMatch, IncidentMatches, Indicator, IndicatorKind, JournalExcerpt, LineageRelation,
+    NewActivitySearch, SearchedHost,
 };
 pub use agents::{
     Agent, AgentAdded, AgentState, AgentToken, AgentTokens, Agents, Coverage, MissingHost,
@@ -50,6 +50,9 @@ pub use agents::{
 pub use alerts::{
     Alert, Alerts, Duplicate, MatchedRoute, Outcome, OutcomeKind, Priority, RouteGroup, RouteTest,
     Sender, SenderKind, SkippedRoute,
+};
+pub use assessment::{
+    Assessment, AssessmentStatus, BLIND_SPOTS, Effect, EffectKind, RunningProcess,
 };
 pub use bundles::{
     NewRuleBundle, Rollback, RolloutState, RuleBundle, RuleBundleAdded, RuleBundleDiff, RuleBundles,
@@ -74,9 +77,8 @@ pub use incidents::queue::{
 };
 pub use incidents::watches::{NewWatches, Watch, WatchCandidate, WatchCandidates, Watches};
 pub use incidents::{
-    Advice, Artifact, ArtifactKind, Artifacts, Classification, Incident, IncidentDetails,
-    IncidentRule, IncidentStatus, Incidents, LogEntry, LogEntryKind, Origin, OriginKind,
-    RelatedIncident, Relation, TimelineEntry,
+    Advice, Classification, Incident, IncidentDetails, IncidentRule, IncidentStatus, Incidents,
+    LogEntry, LogEntryKind, Origin, OriginKind, RelatedIncident, Relation, TimelineEntry,
 };
 pub use notifications::{
     AlertNotification, AlertNotifications, Attempt, DeadLetter, DeadLetterSelection, DeadLetters,
@@ -86,8 +88,9 @@ pub use notifications::{
 };
 pub use processes::{Process, ProcessAlert, ProcessTree};
 pub use response::{
-    ActiveAction, HostResponse, NamedTarget, NewResponse, ResponseAction, ResponseOutcome,
-    ResponseResult, ResponseTarget, Suspension, TargetProcess, UndoRequest,
+    ActiveAction, HostKill, HostResponse, KillResult, NamedTarget, NewKill, NewResponse,
+    PreviewedProcess, ResponseAction, ResponseOutcome, ResponseResult, ResponseTarget, Suspension,
+    TargetProcess, UndoRequest,
 };
 pub use revocations::{CertificateRole, NewRevocation, Revocation, Revocations};
 pub use rules::{Macro, Rule, RuleDefinition, RuleDetails, Rules, Verdicts};

@@ -17,7 +17,7 @@ string_enum! {
 
 string_enum! {
     /// The target of an action: a process and its descendants, a login, a container, or the
-    /// incident's lineage. `collect` can only target a process, `isolate` a container, and `pause`
+    /// incident's tracked processes (`lineage`). `collect` can only target a process, `isolate` a container, and `pause`
     /// a login or container.
     pub enum ResponseTarget {
         Process = "process",
@@ -121,6 +121,52 @@ pub struct NewResponse {
     pub preview: bool,
 }
 
+/// Kills processes from an incident's assessment, on all of their hosts.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct NewKill {
+    /// All of the assessment's processes that the user saw. The checked ones are killed, along with
+    /// the descendants that they have started since.
+    pub processes: Vec<PreviewedProcess>,
+    /// The reason to record in the audit log and the incident log.
+    pub reason: String,
+    /// An idempotency key, as for other responses.
+    #[serde(default)]
+    pub request_id: Option<String>,
+}
+
+/// A running process, and the user's choice.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct PreviewedProcess {
+    /// The host.
+    pub hostname: String,
+    /// The process's `id`.
+    pub id: String,
+    /// Whether to kill it.
+    pub checked: bool,
+}
+
+/// The result of a kill.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct KillResult {
+    /// At least one result for each host that had a checked process.
+    pub hosts: Vec<HostKill>,
+    /// The `summary` of a new assessment.
+    pub summary: String,
+}
+
+/// The result of a kill on one host.
+#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
+#[serde(default)]
+pub struct HostKill {
+    /// The host.
+    pub hostname: String,
+    /// What the host reported.
+    pub response: ResponseResult,
+}
+
 /// Undoes a pause or isolation.
 #[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -143,7 +189,7 @@ pub struct ResponseResult {
     /// A human-readable outcome that includes the target and reason, such as
     /// `killed container shop`.
     pub text: String,
-    /// Up to 50 of the target's processes, starting with one for each inferred link.
+    /// Up to 50 of the target's processes.
     pub affected: Vec<TargetProcess>,
     /// Total number of processes in the target.
     pub processes: u32,
@@ -151,8 +197,8 @@ pub struct ResponseResult {
     pub warning: Option<String>,
     /// Up to 50 related processes that are still running or, in a preview, would be left running.
     pub survivors: Vec<TargetProcess>,
-    /// Other reasons that the activity may continue, such as a pending job.
-    pub open_ends: Vec<String>,
+    /// Other reasons that the target may not have stopped, such as a unit that restarts it.
+    pub caveats: Vec<String>,
 }
 
 /// A process in an action's result.
@@ -163,8 +209,6 @@ pub struct TargetProcess {
     pub pid: u32,
     /// The command line, which may be truncated.
     pub command: String,
-    /// If the link to the incident is inferred, the reason for it.
-    pub handoff: Option<String>,
 }
 
 /// Whether response actions are suspended cluster-wide.

@@ -106,7 +106,7 @@ impl Aggregator {
         let to_fields = |origin: &Value| v1::OriginFields {
             fields: serde_json::from_value(origin.clone()).unwrap(),
         };
-        let list_request = v1::ListProcesses {
+        let list_request = v1::Assess {
             roots: Some(v1::LineageRoots {
                 origins: origins.iter().map(to_fields).collect(),
                 alerted: vec![v1::AlertedProcess {
@@ -117,13 +117,13 @@ impl Aggregator {
             }),
         };
         let find = || {
-            let agent_response::Kind::RunningProcesses(running) =
-                self.query(agent_request::Kind::ListProcesses(list_request.clone()))
+            let agent_response::Kind::Assessment(running) =
+                self.query(agent_request::Kind::Assess(list_request.clone()))
             else {
                 return None;
             };
             let process = running
-                .processes
+                .tracked
                 .into_iter()
                 .find(|process| process.pid == pid && process.command_line.contains("sleep"))?;
             Some((process, running.response.unwrap_or_default()))
@@ -147,6 +147,7 @@ impl Aggregator {
             }),
             is_preview: false,
             roots: list_request.roots,
+            previewed: Vec::new(),
         }
     }
 
@@ -165,7 +166,7 @@ impl Aggregator {
             | agent_response::Kind::JournalMatches(_)
             | agent_response::Kind::JournalExcerpt(_)
             | agent_response::Kind::FlaggedEntry(_)
-            | agent_response::Kind::RunningProcesses(_)
+            | agent_response::Kind::Assessment(_)
             | agent_response::Kind::Suspension(_)
             | agent_response::Kind::WatchesVersion(_)) => format!("{other:?}"),
         }

@@ -251,12 +251,13 @@ fn run_agent_command(agent: &Agent, arguments: &[&str]) -> String {
 /// process.
 #[track_caller]
 fn wait_for_process(fleet: &Fleet, incident: &str, command: &str) -> Value {
-    let path = format!("/api/v1/incidents/{incident}/processes");
+    let path = format!("/api/v1/incidents/{incident}/assessment");
     let find = || {
         let running = fleet.cluster.get(0, &path).ok()?;
-        running["processes"]
-            .as_array()?
-            .iter()
+        let lists = ["tracked", "servers", "others"].into_iter();
+        lists
+            .filter_map(|list| running[list].as_array())
+            .flatten()
             .find(|process| process["command"] == command)
             .cloned()
     };

@@ -137,6 +137,70 @@ fn fork_loop_in_a_shared_cgroup_is_killed_without_a_pid() {
 }
 
 #[test]
+fn kill_covers_exactly_what_was_checked() {
+    let Some(mut setup) = Setup::start("response-checked", json!({})) else {
+        return;
+    };
+    let older = setup.spawn("b", "exec sleep 200");
+    std::thread::sleep(Duration::from_secs(2));
+    setup.spawn(
+        "a",
+        &format!("{LOG_IN}; /bin/true alarm; sleep 201 & exec sleep 202"),
+    );
+    let spared = setup.wait_for_process("sleep 201")["pid"].take();
+    let bystander = setup.spawn("b", "exec sleep 203");
+    setup.spawn("b", "exec sleep 204");
+    for command in ["sleep 202", "sleep 203", "sleep 204"] {
+        setup.wait_for_process(command);
+    }
+
+    let path = format!("/api/v1/incidents/{}", setup.fleet.wait_for_incident("web"));
+    let assessment = setup
+        .fleet
+        .cluster
+        .get(0, &format!("{path}/assessment"))
+        .unwrap();
+    assert_eq!(
+        column(&assessment["others"], "command"),
+        ["sleep 203", "sleep 204"]
+    );
+
+    let listed = ["tracked", "others"]
+        .into_iter()
+        .flat_map(|list| assessment[list].as_array().unwrap());
+    let choices = listed.map(|process| {
+        let checked = process["command"] == "sleep 202" || process["command"] == "sleep 204";
+        json!({ "hostname": "web", "id": process["id"], "checked": checked })
+    });
+    let request = json!({ "processes": Value::from_iter(choices), "reason": "a test" });
+    let result = setup
+        .fleet
+        .cluster
+        .post(0, &format!("{path}/kills"), &request)
+        .unwrap();
+
+    assert_eq!(
+        result["hosts"][0]["response"]["result"], "applied",
+        "{result:#}"
+    );
+    assert_eq!(setup.read("a/cgroup.procs"), format!("{spared}\n"));
+    let mut remaining = Vec::from_iter(
+        setup
+            .read("b/cgroup.procs")
+            .lines()
+            .flat_map(str::parse::<u32>),
+    );
+    remaining.sort_unstable();
+    assert_eq!(remaining, [older.min(bystander), older.max(bystander)]);
+    assert!(
+        result["summary"]
+            .to_string()
+            .contains("1 tracked process is running"),
+        "{result:#}"
+    );
+}
+
+#[test]
 fn policy_kills_a_process_that_starts_a_fork_loop() {
     let policies = json!([{ "rule": "Implant", "do": ["kill"], "dry_run": false }]);
     let Some(mut setup) = Setup::start("response-hop-policy", json!({ "policies": policies }))
@@ -257,14 +321,14 @@ fn pause_is_extended_and_each_outside_change_is_recorded() {
     );
     setup.wait_for_process("sleep 201");
     let path = format!(
-        "/api/v1/incidents/{}/processes",
+        "/api/v1/incidents/{}/assessment",
         setup.fleet.wait_for_incident("web")
     );
     let pause = || {
         setup.respond("pause", "login", "applied");
         assert_eq!(setup.frozen(), [true, true]);
         let running = setup.fleet.cluster.get(0, &path).unwrap();
-        let expirations = column(&running["response"][0]["active"], "expires_at");
+        let expirations = column(&running["hosts"][0]["active"], "expires_at");
         assert_eq!(expirations.len(), 1);
         expirations[0].to_owned()
     };
@@ -276,7 +340,7 @@ fn pause_is_extended_and_each_outside_change_is_recorded() {
     let result = setup
         .fleet
         .cluster
-        .post(0, &path.replace("processes", "responses"), &stale);
+        .post(0, &path.replace("assessment", "responses"), &stale);
     assert_eq!(result.unwrap()["result"], "gone");
 
     let agent = &setup.node.agent;

@@ -52,7 +52,7 @@ pub(crate) fn failure_reason(
             agent_response::Kind::JournalMatches(_)
             | agent_response::Kind::JournalExcerpt(_)
             | agent_response::Kind::FlaggedEntry(_)
-            | agent_response::Kind::RunningProcesses(_)
+            | agent_response::Kind::Assessment(_)
             | agent_response::Kind::ResponseResult(_)
             | agent_response::Kind::Suspension(_)
             | agent_response::Kind::WatchesVersion(_),

@@ -10,7 +10,7 @@ use tiercel_detection::search::SearchCondition;
 use tiercel_loadtest::day::{DayAlert, generate};
 use tiercel_state::{Content, NotificationEvent, Sender, SenderKind, UnixMillis, rfc3339};
 
-use super::scenario::{Scenario, alert, items, pluck, text};
+use super::scenario::{Scenario, items, pluck, text};
 use super::*;
 
 /// Returns `TIERCEL_DAYS` consecutive seeds (default: 1), starting at `TIERCEL_DAY_SEED` (default:
@@ -485,83 +485,6 @@ async fn check_random_incident(day: &Scenario, rng: &mut StdRng, context: &str) 
             "{context}"
         );
     }
-
-    // Searching with an artifact's condition must reproduce its alert count, its number of hosts
-    // outside the incident, and its first-seen time.
-    let artifacts = day.get(&format!("/incidents/{id}/artifacts"), &[]).await;
-    assert!(!items(&artifacts["artifacts"]).is_empty(), "{context}");
-    for artifact in items(&artifacts["artifacts"]) {
-        let alerts = day
-            .list_alerts(&[("condition", text(&artifact["condition"]))])
-            .await;
-        let mut hosts = BTreeSet::from_iter(alerts.iter().map(|alert| text(&alert["hostname"])));
-        hosts.retain(|name| !items(&report["incident"]["hostnames"]).contains(&json!(name)));
-        let expected = json!([
-            alerts.len(),
-            hosts.len(),
-            alerts[alerts.len() - 1]["received_at"]
-        ]);
-        assert_eq!(
-            json!([
-                artifact["alerts"],
-                artifact["other_hosts"],
-                artifact["first_seen"]
-            ]),
-            expected,
-            "{context}, {artifact}"
-        );
-    }
-}
-
-#[tokio::test]
-async fn file_seen_in_another_workload_is_not_new() {
-    check_other_workload("k8s.ns.name", "k8s.pod.name").await;
-    check_other_workload("k8smeta.ns.name", "k8smeta.pod.name").await;
-}
-
-/// Checks that a file artifact isn't marked as new if another workload on the same node used the
-/// file earlier.
-async fn check_other_workload(namespace_field: &str, pod_field: &str) {
-    let in_pod = |(rule, pod, file, seconds_ago): (&str, &str, &str, u64)| {
-        let fields = json!({namespace_field: "shop", pod_field: pod, "fd.name": file, "fs.path.written": file});
-        alert(seconds_ago, "node-1", "Warning", rule, &fields)
-    };
-
-    // Pods `cart-0` and `cart-1` belong to the `cart` workload, whose incident is listed first. The
-    // `db` workload used `/x` before `cart` did.
-    let alerts = [
-        ("a", "db-0", "/x", 3),
-        ("a", "cart-0", "/x", 2),
-        ("b", "cart-1", "/y", 1),
-    ];
-    let mut day = Scenario::new();
-    day.post_from_falco(&alerts.map(in_pod));
-
-    let incidents = day.get("/incidents", &[]).await;
-    let response = day
-        .get(
-            &format!(
-                "/incidents/{}/artifacts",
-                text(&incidents["incidents"][0]["id"])
-            ),
-            &[],
-        )
-        .await;
-
-    let describe = |artifact: &Value| {
-        json!([
-            artifact["value"],
-            artifact["alerts"],
-            artifact["new"],
-            artifact["other_workload_names"]
-        ])
-    };
-
-    // `/x` is in two alerts and is not new, because of `db`. `/y` is in one alert and is new.
-    assert_eq!(
-        Value::from_iter(items(&response["artifacts"]).iter().map(describe)),
-        json!([["/x", 2, false, ["shop/db"]], ["/y", 1, true, []]])
-    );
 }
 
 #[tokio::test]
@@ -588,7 +511,7 @@ async fn scoped_user_cannot_access_other_incidents() {
             .post("/incidents/silence-proposal", json!({"incidents": [id]}))
             .await;
         assert_eq!(proposal_status, read_status);
-        for part in ["artifacts", "export"] {
+        for part in ["assessment", "export"] {
             assert_eq!(
                 day.request(Method::GET, &format!("/incidents/{id}/{part}"), &[])
                     .send()

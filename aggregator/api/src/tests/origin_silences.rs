@@ -29,7 +29,7 @@ async fn assert_rejected(scenario: &Scenario, options: Value, reason: &str) {
     assert!(error.to_string().contains(reason), "{error}");
 }
 
-/// Sends the same requests as the "This is expected" dialog, for all open incidents.
+/// Sends the same requests as the "Stop alerting on this" dialog, for all open incidents.
 pub(super) async fn mark_expected(scenario: &Scenario, options: Value) -> Value {
     let incidents = scenario.incidents(&[("status", "open")]).await;
     let proposal = propose(scenario, &incidents, options).await;
@@ -659,11 +659,11 @@ async fn silenced_alerts_are_not_lineage_roots() {
     scenario.send(&alerts);
 
     let incident = scenario.incident("priority = critical").await;
-    let path = format!("/incidents/{}/processes", text(&incident["id"]));
+    let path = format!("/incidents/{}/assessment", text(&incident["id"]));
     scenario.get(&path, &[]).await;
 
     let request = scenario.server.cluster.agent_requests.lock().unwrap().pop();
-    let Some(agent_request::Kind::ListProcesses(listing)) = request else {
+    let Some(agent_request::Kind::Assess(listing)) = request else {
         panic!("the agent was not asked for its processes");
     };
     let roots = listing.roots.unwrap().alerted;

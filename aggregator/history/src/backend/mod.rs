@@ -13,7 +13,7 @@ use tiercel_rest as rest;
 use tiercel_state::UnixMillis;
 use tokio::sync::Semaphore;
 
-use self::tallies::{FindingCounts, IncidentCounts, Occurrences, Variant};
+use self::tallies::{FindingCounts, IncidentCounts, Variant};
 use super::block::columns::Part;
 use super::{Cursor, FacetQuery, Filter, HistoryAlert, HistoryError, Page, Query};
 
@@ -34,12 +34,6 @@ pub struct Resolution {
 pub trait Backend: Debug + Send + Sync {
     /// Returns the semaphore that limits concurrent searches.
     fn permits(&self) -> &'static Semaphore;
-
-    /// Returns whether results are transferred over the network, in which case aggregations should
-    /// use a narrow filter.
-    fn is_remote(&self) -> bool {
-        false
-    }
 
     /// Briefly waits until the alerts that this member has applied from the Raft log are
     /// searchable, so that a search finds an alert right after it's acked. Does nothing for a
@@ -120,19 +114,6 @@ pub trait Backend: Debug + Send + Sync {
         query: &Query,
     ) -> Result<(HashMap<AlertId, IncidentCounts>, bool), HistoryError> {
         tallies::incidents(self, query)
-    }
-
-    /// Counts the matching alerts that mention each of the caller's artifacts, such as files or
-    /// addresses. Also returns whether all alerts were read.
-    ///
-    /// `find_artifact` maps a field name and value to a caller-defined artifact index.
-    fn occurrences(
-        &self,
-        query: &Query,
-        fields: &[&str],
-        find_artifact: &dyn Fn(&str, &str) -> Option<usize>,
-    ) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
-        tallies::occurrences(self, query, fields, find_artifact)
     }
 
     /// Counts alerts in at most `buckets_max` buckets ending at `until`, optionally with a baseline

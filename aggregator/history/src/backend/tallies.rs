@@ -1,19 +1,16 @@
-//! Aggregates alerts by finding, incident, variant (a combination of field values) or artifact
-//! (such as a file or address).
+//! Aggregates alerts by finding, incident or variant (a combination of field values).
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::{
-    Alert, FieldValue, Fingerprint, Priority, Tactics, Text, Timestamp, with_cluster,
-};
+use tiercel_alert::{Alert, FieldValue, Fingerprint, Priority, Tactics, Text, Timestamp};
 use tiercel_detection::field::Value;
 use tiercel_proto::AlertId;
 use tiercel_state::UnixMillis;
 
 use super::counts::{DAY_MS, HOUR_MS, parse_fingerprint, priorities, to_strings};
 use super::{Backend, Resolution};
-use crate::block::columns::{Column, FINGERPRINT, INCIDENT, Part, TACTIC, column_for};
+use crate::block::columns::{Column, FINGERPRINT, INCIDENT, TACTIC, column_for};
 use crate::{Cursor, HistoryError, Query};
 
 /// Maximum number of findings, incidents or variants in one aggregation. Each takes a few hundred
@@ -26,20 +23,8 @@ const HOSTNAMES_MAX: usize = 8;
 /// Number of hours in a finding's trend.
 const TREND_HOURS: usize = 24;
 
-/// Maximum number of hosts or workloads in [`Occurrences`].
+/// Maximum number of hosts in [`Occurrences`].
 const LOCATIONS_MAX: usize = 10_000;
-
-/// The fields that identify where an alert occurred: the hostname, plus the fields that
-/// [`tiercel_alert::Alert::workload`] reads.
-const LOCATION_FIELDS: [&str; 7] = [
-    "hostname",
-    "k8s.cluster.name",
-    "k8s.ns.name",
-    "k8smeta.ns.name",
-    "k8s.pod.name",
-    "k8smeta.pod.name",
-    "k8smeta.workload.name",
-];
 
 /// A summary of one finding's matching alerts.
 #[derive(Debug, Clone)]
@@ -152,15 +137,13 @@ impl Variant {
     }
 }
 
-/// How often, when and where an incident's alerts or an artifact occurred.
+/// How often, when and where an incident's alerts occurred.
 #[derive(Debug, Clone, Default)]
 pub struct Occurrences {
     pub alerts: u64,
     /// When the oldest and newest alerts were received.
     pub time_range: Option<[UnixMillis; 2]>,
     pub hostnames: BTreeSet<String>,
-    /// Workloads such as `shop/checkout`. Not collected for incidents.
-    pub workloads: BTreeSet<String>,
 }
 
 impl Occurrences {
@@ -368,123 +351,4 @@ pub(super) fn variants(
         .into_iter()
         .map(|(values, alerts)| Variant { values, alerts });
     Ok((variants.collect(), is_complete))
-}
-
-/// See [`Backend::occurrences`].
-pub(super) fn occurrences(
-    backend: &(impl Backend + ?Sized),
-    query: &Query,
-    fields: &[&str],
-    find_artifact: &dyn Fn(&str, &str) -> Option<usize>,
-) -> Result<(HashMap<usize, Occurrences>, bool), HistoryError> {
-    let mut found: FxHashMap<usize, Occurrences> = FxHashMap::default();
-    let names = [fields, &LOCATION_FIELDS].concat();
-    let stop_reason = backend.count(query, &names, None, &mut |part, rows| {
-        let columns = LOCATION_FIELDS.map(|name| part.column(name));
-        for ((artifact, key), tally) in
-            tally_artifacts(part, &rows, fields, find_artifact, &columns)
-        {
-            let values = columns
-                .iter()
-                .zip(key)
-                .map(|(column, index)| text(&column.values[index as usize]));
-            let location = Variant::from_fields(LOCATION_FIELDS.into_iter().zip(values));
-
-            let occurrences = found.entry(artifact).or_default();
-            occurrences.add(
-                tally.alerts,
-                [tally.oldest, tally.newest],
-                location.value("hostname"),
-            );
-            if occurrences.workloads.len() < LOCATIONS_MAX {
-                let alert = location.to_alert();
-                let workload = alert
-                    .workload()
-                    .map(|name| with_cluster(&name, alert.cluster()));
-                occurrences.workloads.extend(workload);
-            }
-        }
-    })?;
-    Ok((found.into_iter().collect(), stop_reason.is_none()))
-}
-
-/// A row's value indexes in the [`LOCATION_FIELDS`] columns.
-type LocationKey = [u32; LOCATION_FIELDS.len()];
-
-/// A summary of the alerts that mention one artifact at one location.
-struct Tally {
-    alerts: u64,
-    oldest: Cursor,
-    newest: Cursor,
-}
-
-/// The artifacts that one field refers to within a part.
-struct ArtifactColumn {
-    /// The artifact for each of the field's distinct values.
-    by_value: Vec<Option<usize>>,
-    /// Each row's index into `by_value`.
-    row_value_ids: Vec<u32>,
-}
-
-impl ArtifactColumn {
-    fn in_row(&self, row: u32) -> Option<usize> {
-        self.by_value[self.row_value_ids[row as usize] as usize]
-    }
-}
-
-/// Counts alerts by artifact and location. Locations are kept as value indexes so that the caller
-/// decodes each one once instead of once per row.
-fn tally_artifacts(
-    part: &Part,
-    rows: &[u32],
-    fields: &[&str],
-    find_artifact: &dyn Fn(&str, &str) -> Option<usize>,
-    location_columns: &[Column<'_>; LOCATION_FIELDS.len()],
-) -> FxHashMap<(usize, LocationKey), Tally> {
-    let mut tallies = FxHashMap::default();
-    let mut earlier_fields: Vec<ArtifactColumn> = Vec::new();
-    for field in fields {
-        // Look up each distinct value only once.
-        let Column { values, value_ids } = part.column(field);
-        let by_value = Vec::from_iter(values.iter().map(|value| match value {
-            Some(Value::Text(text)) => find_artifact(field, text),
-            other => find_artifact(field, &to_strings(field, other).concat()),
-        }));
-        if by_value.iter().all(Option::is_none) {
-            continue;
-        }
-        let artifacts = ArtifactColumn {
-            by_value,
-            row_value_ids: value_ids,
-        };
-
-        for &row in rows {
-            let Some(artifact) = artifacts.in_row(row) else {
-                continue;
-            };
-            // Count an alert only once, even if multiple fields mention the same artifact.
-            if earlier_fields
-                .iter()
-                .any(|earlier| earlier.in_row(row) == Some(artifact))
-            {
-                continue;
-            }
-
-            let location = location_columns
-                .each_ref()
-                .map(|column| column.value_ids[row as usize]);
-
-            let [oldest, newest] = part.bounds(row);
-            let tally = tallies.entry((artifact, location)).or_insert(Tally {
-                alerts: 0,
-                oldest,
-                newest,
-            });
-            tally.alerts += part.alerts(row);
-            tally.oldest = tally.oldest.min(oldest);
-            tally.newest = tally.newest.max(newest);
-        }
-        earlier_fields.push(artifacts);
-    }
-    tallies
 }

@@ -270,10 +270,6 @@ impl Backend for ClickHouse {
         &PERMITS
     }
 
-    fn is_remote(&self) -> bool {
-        true
-    }
-
     fn activity(&self) -> Option<Arc<dyn Backend>> {
         Some(Arc::new(Self {
             client: Arc::clone(&self.client),

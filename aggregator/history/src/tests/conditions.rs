@@ -451,14 +451,7 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     let (variants, _) = backend
         .variants(query, &["incident", "rule", "proc.exe"])
         .unwrap();
-
-    // Any grouping works for this comparison, so group values by length.
-    let (by_length, _) = backend
-        .occurrences(query, &["my.number", "proc.exe"], &|_, value| {
-            Some(value.len())
-        })
-        .unwrap();
-    assert!(!findings.is_empty() && !incidents.is_empty() && !by_length.is_empty());
+    assert!(!findings.is_empty() && !incidents.is_empty());
 
     // Both backends must also return the same oldest alert for each finding.
     let oldest_alerts = backend
@@ -471,7 +464,6 @@ fn tallies(backend: &dyn Backend, query: &Query) -> Vec<String> {
     let mut lines = Vec::from_iter(incidents.iter().map(|entry| format!("{entry:?}")));
     lines.extend(variants.iter().map(|entry| format!("{entry:?}")));
     lines.extend(findings.iter().map(|entry| format!("{entry:?}")));
-    lines.extend(by_length.iter().map(|entry| format!("{entry:?}")));
     lines.extend(oldest_alerts.iter().map(|alert| format!("{alert:?}")));
     lines.sort();
     lines

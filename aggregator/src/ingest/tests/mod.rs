@@ -108,7 +108,7 @@ fn agent_input(g: &mut Generator, alerts: Vec<Alert>) -> Input {
         exe_sha256: g.word(&"a".repeat(64)),
         target: g.text(),
         resolution: g.text(),
-        handoff: g.text(),
+        evidence: g.text(),
         ..Default::default()
     });
     let heartbeat = v1::Heartbeat {
@@ -260,7 +260,7 @@ async fn check_incidents(member: &Member) {
         member.get(path, &[]).await.unwrap();
     }
     for id in incident_ids(member) {
-        for part in ["", "/export", "/artifacts", "/watch-candidates"] {
+        for part in ["", "/export", "/assessment", "/watch-candidates"] {
             member
                 .get(&format!("/incidents/{id}{part}"), &[])
                 .await

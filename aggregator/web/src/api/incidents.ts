@@ -2,14 +2,7 @@
 import { sanitize } from "../format";
 import { PRIORITIES, shortRuleName } from "./alerts";
 import { get, query } from "./client";
-import type {
-  Classification,
-  Finding,
-  Findings,
-  Incident,
-  RunningProcess,
-  RunningProcesses,
-} from "./types";
+import type { Classification, Finding, Findings, Incident } from "./types";
 
 /** Verdict labels, worded to follow "resolved as". */
 export const VERDICTS: Record<Classification, string> = {
@@ -39,20 +32,6 @@ export function statusText(status: string, classification: Classification | null
 /** Lists an incident's rules on one line, in the order they first fired. */
 export function ruleChain({ rules }: Pick<Incident, "rules">): string {
   return rules.map(({ name }) => sanitize(shortRuleName(name))).join(" › ");
-}
-
-/** Returns whether a process is a server that triggered no alert. It should keep running. */
-export function isOnlyEntryPoint({ relation, alerted }: RunningProcess): boolean {
-  return relation === "server" && !alerted;
-}
-
-/** Describes the open ends and everything that couldn't be checked. */
-export function caveats({ open_ends, missing, alerts_complete }: RunningProcesses): string[] {
-  return [
-    ...open_ends.map(({ hostname, description }) => `${hostname}: ${description}.`),
-    ...missing.map(({ hostname, reason }) => `Couldn't check ${hostname}: ${reason}.`),
-    ...(alerts_complete ? [] : ["Only some of the incident's alerts were checked."]),
-  ];
 }
 
 /** The maximum number of incidents per search, to keep the URL short enough for proxies. */

@@ -80,8 +80,6 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     expect(names.slice(0, 3).toSorted()).toEqual([pivot, "shop/checkout", webShell]);
     expect(names[3]).toBe(login);
     expect(names).toContain(quietLogin);
-    await page.getByRole("row", { name: webShell }).getByText("new: update").waitFor();
-    await page.getByRole("row", { name: "shop/checkout" }).getByText("new: kthreadd").waitFor();
 
     await checkAccessibility(page, "day-overview");
     const openCount = ctl("incidents", "list", "--status=open", "--limit=1000", "-ojson")
@@ -101,43 +99,33 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
       name: webShell,
       screenshot: "web-shell",
       entryPoint: /Entry point\s+apache2, CGI program lookup, as www-data/,
-      artifacts: [
-        /\/tmp\/update no earlier alerts, no alerts elsewhere/,
-        /10.77.0.12:22 no earlier alerts, no alerts elsewhere/,
-      ],
+      facts: [/\/tmp\/update/, /10.77.0.12:22/],
     },
     {
       name: login,
       screenshot: "stolen-key",
       entryPoint: /Entry point\s+Login by alice from 198.51.100.30 on app-\d+, as root/,
-      artifacts: [
-        /ld.so.preload written, no earlier alerts, no alerts elsewhere/,
-        new RegExp(`wtmp written, (no earlier alerts, later|since .*,) also on ${db}`),
-        /\/etc\/shadow .*also on .* and in shop\/checkout/,
-      ],
+      facts: [/ld.so.preload/, /wtmp/, /\/etc\/shadow/],
     },
     {
       name: "shop/checkout",
       screenshot: "miner",
       entryPoint: /Entry point\s+sh, as app, in pod checkout-/,
-      artifacts: [
-        /198.51.100.7:4444 no earlier alerts, no alerts elsewhere/,
-        new RegExp(`/usr/bin/cat .*also on ${quietHost}`),
-      ],
+      facts: [/198.51.100.7:4444/],
     },
     {
       name: quietLogin,
       screenshot: "quiet",
       entryPoint: /Entry point\s+Login by deploy from 198.51.100.40 on web-\d+, as root/,
-      artifacts: [/deploy\/.ssh\/authorized_keys written, no earlier alerts, no alerts elsewhere/],
+      facts: [/deploy\/.ssh\/authorized_keys/],
     },
   ])(
-    "shows the entry point, user and artifacts for $name after one click",
-    async ({ name, screenshot, entryPoint, artifacts }) => {
+    "shows the entry point, user, files and addresses for $name after one click",
+    async ({ name, screenshot, entryPoint, facts }) => {
       await openIncident(name);
       const text = await page.getByRole("main").innerText();
       expect(text).toMatch(entryPoint);
-      for (const artifact of artifacts) expect(text).toMatch(artifact);
+      for (const fact of facts) expect(text).toMatch(fact);
       await checkAccessibility(page, `day-incident-${screenshot}`);
       await checkAlertCount(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
     },
@@ -222,7 +210,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.keyboard.press("Enter");
     await page.getByText("200 most severe of 225").waitFor();
     await page.getByRole("button", { name: "Resolve…" }).click();
-    await page.getByLabel("Expected this time").check();
+    await page.getByLabel("Not an attack").check();
     await page.getByRole("dialog").getByRole("button", { name: "Resolve" }).click();
     await page.getByRole("dialog").waitFor({ state: "detached" });
     expect(await countFindings("resolved")).toBe(225);
@@ -249,7 +237,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
 /** Selectors that match once each part of a page has loaded its data. */
 const PARTS = {
   Overview: { queue: ".queue tr", chart: ".over-time figcaption" },
-  Incident: { timeline: ".entries li", artifacts: ".artifacts dd" },
+  Incident: { timeline: ".entries li", "what is left": ".left li" },
 };
 
 /**
@@ -278,14 +266,10 @@ function measureParts(selectors: string[]) {
  * browser.
  */
 async function replayRequests(): Promise<number> {
-  // The Overview page doesn't request artifacts until after the first paint.
-  const isDeferred = (url: string) => location.pathname === "/" && url.includes("/artifacts");
   const urls = performance.getEntriesByType("resource").map(({ name }) => name);
   const start = performance.now();
   await Promise.all(
-    urls
-      .filter((url) => url.includes("/api/") && !isDeferred(url))
-      .map(async (url) => (await fetch(url)).json()),
+    urls.filter((url) => url.includes("/api/")).map(async (url) => (await fetch(url)).json()),
   );
   return performance.now() - start;
 }

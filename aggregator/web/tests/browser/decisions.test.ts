@@ -140,7 +140,7 @@ test("silences a backup job on all hosts but not the same command from a login",
   await page.goto("/");
   await page.getByRole("row", { name: /2 hosts, scheduled job/ }).focus();
   await page.keyboard.press("r");
-  await page.getByLabel("This is expected").check();
+  await page.getByLabel("Stop alerting on this").check();
   await dialog().getByText("would have hidden 2 alerts on web-1, web-3").waitFor();
   await dialog().getByText("Matchers").click();
 
@@ -258,7 +258,7 @@ test.each(["queue", "page"])(
       await page.getByRole("heading", { name: "Timeline" }).waitFor();
     }
     await page.getByRole("button", { name: "Resolve…" }).click();
-    await page.getByLabel("This is expected").check();
+    await page.getByLabel("Stop alerting on this").check();
     await page.getByLabel("Reason").fill("Planned change");
     await dialog()
       .getByText(/^Silences routine administration/)
@@ -319,7 +319,7 @@ test("silences routine administration but shows it in a later timeline", async (
   await send(makeAlert("app-1", alice, "File under /etc edited", "vim /etc/hosts"));
   await openIncidentOn("app-1");
   await page.getByRole("button", { name: "Resolve…" }).click();
-  await page.getByLabel("This is expected").check();
+  await page.getByLabel("Stop alerting on this").check();
   await page.getByLabel("Silenced rules").getByText("Sudo policy changed").waitFor();
   expect(await page.getByLabel("Duration").inputValue()).toBe("30");
 
@@ -362,7 +362,7 @@ test("silences routine administration but shows it in a later timeline", async (
 
 // Overflow incidents require an alert flood, so mock the cluster's response instead.
 test("explains an expired overflow incident", async () => {
-  await page.route(/\/api\/v1\/incidents\/(?!.*(artifacts|processes))/, async (route) => {
+  await page.route(/\/api\/v1\/incidents\/(?!.*assessment)/, async (route) => {
     const details: IncidentDetails = await (await route.fetch()).json();
     const { incident, log } = details;
     incident.name = "db-9, too many findings";
@@ -388,7 +388,7 @@ test("explains an expired overflow incident", async () => {
   await page.unrouteAll();
 });
 
-test("the page and the Resolve dialog report handoffs and open ends, and spare the server", async () => {
+test("the page and the Resolve dialog show what is left, and spare the server", async () => {
   const hostname = "db-8";
   const process = {
     hostname,
@@ -398,43 +398,37 @@ test("the page and the Resolve dialog report handoffs and open ends, and spare t
     targets: ["process"],
   };
   await send(makeAlert(hostname, {}, "Database shell", "sh -c id"));
-  await page.route("**/processes", async (route) => {
+  await page.route("**/assessment", async (route) => {
     const json = {
       ...(await (await route.fetch()).json()),
       status: "running",
-      summary: "It is still running.",
-      processes: [
-        {
-          ...process,
-          id: "7-1",
-          pid: 7,
-          command: "walsync",
-          relation: "handoff",
-          handoff: "started by at",
-        },
-        { ...process, id: "2-1", pid: 2, command: "postmaster", relation: "server" },
-      ],
-      open_ends: [{ hostname, kind: "pending_job", description: "refresh.timer" }],
-      response: [{ hostname, enabled: true, actions: ["kill"], targets: [], active: [] }],
+      summary: "1 tracked process is running.",
+      tracked: [{ ...process, id: "7-1", pid: 7, command: "walsync", checked: true }],
+      others: [{ ...process, id: "8-1", pid: 8, command: "loop", evidence: "it contacted them" }],
+      servers: [{ ...process, id: "2-1", pid: 2, command: "postmaster", relation: "server" }],
+      effects: [{ hostname, kind: "unit", target: "refresh.timer", details: "changed by tee" }],
+      gaps: ["The agent was not running."],
+      hosts: [{ hostname, actions: ["kill"], targets: [{ kind: "lineage" }], active: [] }],
     };
     await route.fulfill({ json });
   });
   await openIncidentOn(hostname);
 
-  await page.locator(".running li", { hasText: /walsync.*started by at/ }).waitFor();
-  await page.locator(".open-ends").getByText("refresh.timer").waitFor();
-  await page.getByText("Entry point: postmaster").click();
-  expect(await page.getByRole("button", { name: /^Kill PID/ }).count()).toBe(1);
+  await page.locator(".left li", { hasText: /loop.*it contacted them/ }).waitFor();
+  await page.locator(".left li", { hasText: /Unit refresh.timer.*changed by tee/ }).waitFor();
+  await page.locator(".left .gaps").getByText("The agent was not running.").waitFor();
+  await page.getByText("The server's own processes").click();
+  expect(await page.getByRole("button", { name: /^Kill PID/ }).count()).toBe(2);
   await checkAccessibility(page, "incident-lineage");
 
   await page.getByRole("button", { name: "Resolve" }).click();
   await page
     .getByRole("dialog")
-    .getByText(/1 process is still running.*walsync.*refresh.timer/)
+    .getByText(/1 tracked process is running.*walsync/)
     .waitFor();
   await page.keyboard.press("Escape");
 
-  await page.route("**/processes", (route) => route.fulfill({ status: 500, json: {} }));
+  await page.route("**/assessment", (route) => route.fulfill({ status: 500, json: {} }));
   await page.getByRole("button", { name: "Check again" }).click();
   await page.getByText("It may still be running.").waitFor();
   await page.unrouteAll();

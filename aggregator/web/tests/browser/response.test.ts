@@ -2,7 +2,7 @@
 import { existsSync, readFileSync } from "node:fs";
 import type { Browser, Page } from "playwright-core";
 import { afterAll, beforeAll, expect, test } from "vitest";
-import type { AuditLog, Incidents, RunningProcesses } from "../../src/api/types";
+import type { Assessment, AuditLog, Incidents } from "../../src/api/types";
 import { checkAccessibility, launchBrowser, logIn, openPage, problems } from "./session";
 
 /** The file that lists the container's processes. */
@@ -41,11 +41,12 @@ test.each(["viewer", "analyst"])("the %s role cannot take response actions", asy
       .isDisabled(),
   ).toBe(true);
 
-  const { processes } = await api<RunningProcesses>(page, `/incidents/${id}/processes`);
+  const { tracked } = await api<Assessment>(page, `/incidents/${id}/assessment`);
   const hostname = "web-1";
-  const kill = { hostname, process: processes[0]?.id, action: "kill", target: "container" };
+  const kill = { hostname, process: tracked[0]?.id, action: "kill", target: "container" };
   for (const [path, data] of [
     [`/incidents/${id}/responses`, { ...kill, reason: "r" }],
+    [`/incidents/${id}/kills`, { processes: [], reason: "r" }],
     [`/incidents/${id}/responses/undo`, { hostname, id: "1" }],
     ["/response/suspension", {}],
   ] as const) {
@@ -73,7 +74,7 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   await checkAccessibility(page, "response-active");
 
   // Extending replaces the action. With a slow host, the page lists the old one for a while.
-  await page.route("**/processes", async (route) => {
+  await page.route("**/assessment", async (route) => {
     await page.waitForTimeout(2_000);
     await route.continue();
   });
@@ -85,8 +86,12 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   await page.getByText("Isolated:").waitFor({ state: "detached" });
   await page.unrouteAll({ behavior: "wait" });
 
-  await page.getByRole("button", { name: "Kill all…" }).click();
-  await dialog.getByText(/would kill the incident's lineage/).waitFor();
+  await page.getByRole("button", { name: "Kill…" }).click();
+  await dialog
+    .getByRole("checkbox", { name: /^sleep 600/, checked: true })
+    .first()
+    .waitFor();
+  await checkAccessibility(page, "kill-dialog");
   await dialog.getByRole("button", { name: "Cancel" }).click();
 
   await page.getByRole("button", { name: /^Kill container/ }).click();
@@ -96,7 +101,7 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   expect(isRunning()).toBe(true);
   await dialog.getByRole("button", { name: "Kill" }).click();
 
-  await page.getByText("No running processes.").waitFor();
+  await page.getByText("No tracked process is running.").waitFor();
   expect(isRunning()).toBe(false);
   await page.getByText(/web-1, requested by responder: killed container/).waitFor();
   await page.getByText("it is an implant").waitFor();

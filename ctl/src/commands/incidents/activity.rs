@@ -1,6 +1,6 @@
-//! The sections of `incidents show` that cover journal activity and running processes.
+//! The sections of `incidents show` that cover journal activity and what is left.
 
-use tiercel_rest::{Activity, IncidentDetails, RunningProcess, RunningProcesses};
+use tiercel_rest::{Activity, Assessment, IncidentDetails};
 
 use super::INCIDENTS;
 use crate::client::Client;
@@ -11,16 +11,12 @@ use crate::table::Table;
 /// The length of an RFC 3339 timestamp without fractional seconds or a time zone.
 const TIME_CHARS: usize = "2026-01-01T00:00:00".len();
 
-/// Fetches an incident's running processes.
-pub(super) async fn fetch_running(client: &Client, id: &str) -> anyhow::Result<RunningProcesses> {
-    let path = format!("{INCIDENTS}/{id}/processes");
-    Ok(client.get(&path, &[]).await?)
-}
-
-pub(super) async fn fetch_running_or_warn(client: &Client, id: &str) -> Option<RunningProcesses> {
-    fetch_running(client, id)
-        .await
-        .inspect_err(|error| warn(&[format!("failed to check for running processes: {error:#}")]))
+pub(super) async fn assess_or_warn(client: &Client, id: &str) -> Option<Assessment> {
+    let assessment = client
+        .get(&format!("{INCIDENTS}/{id}/assessment"), &[])
+        .await;
+    assessment
+        .inspect_err(|error| warn(&[format!("failed to check what is left: {error:#}")]))
         .ok()
 }
 
@@ -82,24 +78,6 @@ pub(super) fn timeline(details: &IncidentDetails) -> Table {
     table
 }
 
-pub(super) fn running_lines(running: &RunningProcesses) -> Vec<String> {
-    let mut lines = Vec::from_iter(running.processes.iter().map(describe_process));
-    let unlisted = running.total.saturating_sub(lines.len() as u64);
-    if unlisted > 0 {
-        lines.push(format!("and {unlisted} more"));
-    }
-
-    if running.hosts_checked > 0 {
-        let result = if lines.is_empty() { "none found, " } else { "" };
-        lines.push(format!("{result}checked at {}", running.checked_at));
-    }
-    lines
-}
-
-pub(super) fn describe_process(process: &RunningProcess) -> String {
-    format!("{} ({})", process.command, process.details().join(", "))
-}
-
 /// Returns one line per indicator, except that routine indicators, such as system binaries, are
 /// only counted.
 pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
@@ -122,17 +100,6 @@ pub(super) fn indicator_lines(activity: &Activity) -> Vec<String> {
             "and {routine} more (routine, such as system binaries); use `--output json` to list \
              them"
         ));
-    }
-    lines
-}
-
-pub(super) fn cleanup_lines(activity: &Activity) -> Vec<String> {
-    let files = activity.cleanup.iter();
-    let mut lines = Vec::from_iter(
-        files.map(|file| format!("{:7}  {} {}", file.kind, file.path, file.location())),
-    );
-    if activity.cleanup_omitted > 0 {
-        lines.push(format!("and {} more", activity.cleanup_omitted));
     }
     lines
 }

@@ -1,6 +1,7 @@
 //! The triage commands: `incidents acknowledge`, `resolve`, `reopen`, `assign` and `comment`. Each
 //! command submits a *decision*, which applies one action to one or more incidents.
 
+use std::collections::BTreeSet;
 use std::time::SystemTime;
 
 use anyhow::{Context as _, bail, ensure};
@@ -8,8 +9,9 @@ use clap::Args;
 use tiercel_cli::escape_controls;
 use tiercel_config::pluralize;
 use tiercel_rest::{
-    Classification, DecisionAction, DecisionResult, Incident, IncidentStatus, Incidents, NO_END,
-    NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded, SilenceProposal,
+    AssessmentStatus, Classification, DecisionAction, DecisionResult, Incident, IncidentStatus,
+    Incidents, NO_END, NewDecision, NewSilence, NewSilenceProposal, SeenIncident, SilenceAdded,
+    SilenceProposal,
 };
 
 use super::{INCIDENTS, activity};
@@ -21,8 +23,8 @@ use crate::output::{Output, message, warn};
 /// The maximum number of incidents per decision. Matches the server's limit.
 const INCIDENTS_PER_DECISION_MAX: usize = 1_000;
 
-/// The maximum number of incidents to check for running processes.
-const PROCESS_CHECKS_MAX: usize = 10;
+/// The maximum number of incidents to assess before they are resolved.
+const ASSESSMENTS_MAX: usize = 10;
 
 #[derive(Debug, Args)]
 pub(crate) struct DecisionArguments {
@@ -191,27 +193,32 @@ pub(super) async fn submit(
     Ok(())
 }
 
-/// Warns about running processes and open ends. A failed check doesn't block the decision.
-async fn warn_about_running_processes(client: &Client, decision: &NewDecision) {
-    if decision.incidents.len() > PROCESS_CHECKS_MAX {
+/// Warns about what is left of the attacks. A failed check doesn't block the decision.
+async fn warn_about_what_is_left(client: &Client, decision: &NewDecision) {
+    if decision.incidents.len() > ASSESSMENTS_MAX {
         warn(&[format!(
-            "only the first {PROCESS_CHECKS_MAX} incidents were checked for running processes"
+            "only the first {ASSESSMENTS_MAX} incidents were checked for what is left"
         )]);
     }
-    for incident in decision.incidents.iter().take(PROCESS_CHECKS_MAX) {
-        let Some(running) = activity::fetch_running_or_warn(client, &incident.id).await else {
+
+    // The incidents of a group share an assessment.
+    let mut warned = BTreeSet::new();
+    for incident in decision.incidents.iter().take(ASSESSMENTS_MAX) {
+        let Some(assessment) = activity::assess_or_warn(client, &incident.id).await else {
             continue;
         };
-        let processes = running.processes.iter();
-        for process in processes.filter(|process| !process.is_only_entry_point()) {
-            warn(&[format!(
-                "still running: {}",
-                activity::describe_process(process)
-            )]);
-        }
-        for caveat in running.caveats() {
-            warn(&[format!("open end: {caveat}")]);
-        }
+        let running = assessment
+            .tracked
+            .iter()
+            .map(|process| format!("still running: {}", process.describe()));
+        let needs_attention = matches!(
+            assessment.status,
+            AssessmentStatus::Running | AssessmentStatus::NeedsReview
+        );
+        let lines = running.chain(needs_attention.then(|| assessment.summary.clone()));
+        warn(&Vec::from_iter(
+            lines.filter(|line| warned.insert(line.clone())),
+        ));
     }
 }
 
@@ -233,7 +240,7 @@ pub(super) async fn resolve(
         .prepare(client, DecisionAction::Resolve)
         .await?;
     decision.classification = Some(classification);
-    warn_about_running_processes(client, &decision).await;
+    warn_about_what_is_left(client, &decision).await;
 
     let Some(ends_at) = &arguments.silence else {
         submit(client, &decision, output).await?;

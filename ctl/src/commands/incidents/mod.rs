@@ -6,7 +6,8 @@ mod respond;
 
 use clap::{Args, Subcommand};
 use tiercel_rest::{
-    DecisionAction, Incident, IncidentDetails, IncidentGroup, Incidents, Queue, RunningProcesses,
+    Assessment, AssessmentStatus, BLIND_SPOTS, DecisionAction, Incident, IncidentDetails,
+    IncidentGroup, Incidents, Queue,
 };
 
 use self::decide::{DecisionArguments, ResolveArguments};
@@ -312,16 +313,18 @@ async fn show(client: &Client, selection: &Selection, output: &mut Output) -> an
     let details: IncidentDetails = client.get(&selection.path(), &[]).await?;
     warn(details.missing.as_slice());
 
-    // Show the incident even if its running processes can't be fetched.
-    let mut running = None;
+    // Show the incident even if it can't be assessed.
+    let mut assessment = None;
     if !output.is_structured() {
-        running = activity::fetch_running_or_warn(client, &details.incident.id).await;
+        assessment = activity::assess_or_warn(client, &details.incident.id).await;
     }
-    output.document(&details, |details| format_report(details, running.as_ref()))
+    output.document(&details, |details| {
+        format_report(details, assessment.as_ref())
+    })
 }
 
-fn format_report(details: &IncidentDetails, running: Option<&RunningProcesses>) -> Vec<String> {
-    let status = running.map_or("It may still be running.", |running| &running.summary);
+fn format_report(details: &IncidentDetails, assessment: Option<&Assessment>) -> Vec<String> {
+    let status = assessment.map_or("It may still be running.", |assessment| &assessment.summary);
     let incident = &details.incident;
     let mut lines = vec![
         format!("{} {status}", details.summary).trim().to_owned(),
@@ -349,20 +352,25 @@ fn format_report(details: &IncidentDetails, running: Option<&RunningProcesses>) 
 
     let activity = &details.activity;
     add_section(&mut lines, "Data gaps", activity.gaps.clone());
-    if let Some(running) = running {
-        let items = [
-            activity::running_lines(running),
-            respond::active_lines(running),
-        ];
-        add_section(&mut lines, "Still running", items.concat());
-        add_section(&mut lines, "Open ends", running.caveats());
+    if let Some(assessment) =
+        assessment.filter(|found| found.status != AssessmentStatus::NotApplicable)
+    {
+        let note = format!("Checked at {}. {BLIND_SPOTS}", assessment.checked_at);
+        add_section(&mut lines, "What is left", vec![note]);
+        for (title, items) in assessment.sections() {
+            add_section(&mut lines, title, items);
+        }
+        add_section(
+            &mut lines,
+            "Active responses",
+            respond::active_lines(assessment),
+        );
     }
     add_section(
         &mut lines,
         "Indicators",
         activity::indicator_lines(activity),
     );
-    add_section(&mut lines, "Cleanup", activity::cleanup_lines(activity));
 
     let advice = details
         .advice

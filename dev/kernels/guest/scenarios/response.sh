@@ -86,7 +86,7 @@ check_record 'no longer isolated: the action expired'
 check "the connection recovers" wait_until 90 is_growing /received
 
 in_login '/bin/true pause'
-# Without a journal, the agent can't rule out a handoff.
+# Without a journal, the agent can't be sure that it knows all of the login's processes.
 check_record 'tried to pause the login*: for 40s;*the journal is disabled'
 check "the login is paused" is_stalled /runs
 responder=$(grep -l -x tiercel-respond /proc/[0-9]*/comm | cut -d / -f 3)

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use rustix::fs::{AtFlags, Mode, OFlags, ResolveFlags, StatxFlags, makedev, open, openat2, statx};
 use rustix::io::Errno;
+use serde::{Deserialize, Serialize};
 use tiercel_agent_host::helper::Lookup;
 use tiercel_agent_host::host_files::{NamedFile, host_proc};
 use tiercel_detection::event::Process;
@@ -24,6 +25,63 @@ pub(crate) const RESOLVE: Lookup<(u32, String), Option<NamedFile>> = Lookup {
         identify_file(&file, None)
     },
 };
+
+/// What is at a path now. A symbolic link isn't followed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FileStatus {
+    /// `changed_micros` is the ctime, which only the kernel sets.
+    Present {
+        inode: u64,
+        changed_micros: u64,
+    },
+    Missing,
+    Unknown,
+}
+
+type InspectRequest = (Vec<u32>, Vec<String>);
+
+pub(crate) const INSPECT: Lookup<InspectRequest, Option<Vec<FileStatus>>> = Lookup {
+    name: "file_status",
+    run: |(pids, paths)| {
+        let root = pids.into_iter().find_map(open_root)?;
+        Some(paths.iter().map(|path| inspect(&root, path)).collect())
+    },
+};
+
+/// Returns the status of each path, as seen by the first of `pids` whose root directory is
+/// accessible.
+pub fn inspect_files(pids: &[u32], paths: Vec<String>) -> Vec<FileStatus> {
+    let unknown = vec![FileStatus::Unknown; paths.len()];
+    let found = pids
+        .first()
+        .and_then(|subject| INSPECT.call(*subject, (pids.to_vec(), paths)));
+    found.flatten().unwrap_or(unknown)
+}
+
+fn inspect(root: &OwnedFd, path: &str) -> FileStatus {
+    let flags = PATH_ONLY | OFlags::NOFOLLOW;
+    let status =
+        openat2(root, path, flags, Mode::empty(), ResolveFlags::IN_ROOT).and_then(|file| {
+            statx(
+                file,
+                "",
+                AtFlags::EMPTY_PATH,
+                StatxFlags::INO | StatxFlags::CTIME,
+            )
+        });
+    match status {
+        Ok(status) => {
+            let seconds = u64::try_from(status.stx_ctime.tv_sec).unwrap_or_default();
+            let micros = u64::from(status.stx_ctime.tv_nsec) / 1_000;
+            FileStatus::Present {
+                inode: status.stx_ino,
+                changed_micros: seconds.saturating_mul(1_000_000).saturating_add(micros),
+            }
+        }
+        Err(Errno::NOENT | Errno::NOTDIR) => FileStatus::Missing,
+        Err(_) => FileStatus::Unknown,
+    }
+}
 
 /// Resolves a path using only the kernel's dentry cache, which never blocks. A process just used
 /// the path, so this is usually a cache hit.

@@ -1,360 +1,229 @@
-//! Follows handoffs through the programs, jobs and units that a lineage wrote.
+//! The files that changed during an attack, and the processes that were started from them.
+//!
+//! The journal shows calls that could have changed a file. Whether one did follows from the file's
+//! ctime. A path may come from a process's memory, so only an inode proves that the attack created a
+//! file.
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, RandomState};
+use std::sync::Arc;
 
 use rustc_hash::FxHashMap;
-use tiercel_alert::Text;
-use tiercel_detection::event::cgroup::{is_managed_by_user, outermost_unit};
-use tiercel_detection::event::file_name;
-use tiercel_linux::{is_packaged_program, is_unit_name};
-use tiercel_proto::v1::JournalEntry;
+use tiercel_agent_enrich::{FileStatus, inspect_files};
+use tiercel_alert::{MASK, Text};
+use tiercel_detection::event::cgroup::is_managed_by_user;
+use tiercel_detection::event::{INIT_PID, Process, file_name};
+use tiercel_linux::{Persistence, is_unit_name};
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::lineage_facts::{Event, Role};
+use tiercel_proto::v1::lineage_facts::Role;
+use tiercel_proto::v1::{Container, JournalEntry, Relation};
 
-use super::open_ends::OpenEnds;
-use super::{command, mentions};
-use crate::facts::{JobFile, TICK_MICROS, ancestor_started_micros, facts, started_micros};
+use super::effects::short_command;
+use super::gaps::Gaps;
+use crate::entry::micros;
+use crate::facts::{ProcessId, TICK_MICROS, facts, is_hook, started_micros};
 use crate::outline::Outline;
 
-const FILES_MAX: usize = 28_000;
-const JOBS_MAX: usize = 128;
-const CRON_COMMANDS_MAX: usize = 32;
+/// Limits on the path lengths and fixed costs of all files. A busy server can't use up the room for
+/// the attack's own files, and those can't use up the room for hooks.
+const SERVER_BYTES_MAX: usize = 1 << 19;
+const ATTACK_BYTES_MAX: usize = 2 << 20;
+const HOOK_BYTES_MAX: usize = 3 << 20;
+const FILE_BYTES: usize = 100;
 
-const SYSTEM_UNIT_DIRECTORIES: [&str; 5] = [
-    "/etc/systemd/",
-    "/lib/systemd/",
-    "/run/systemd/",
-    "/usr/lib/systemd/",
-    "/usr/local/lib/systemd/",
-];
+/// A ctime is set before its call is recorded, and some filesystems round it down to a second.
+const CTIME_SLACK_MICROS: u64 = 2_000_000;
 
-/// The member that wrote a file, and when.
-#[derive(Debug, Clone, Copy)]
-struct Author {
+/// The process that changed a file.
+#[derive(Debug)]
+pub(super) struct Author {
+    pub(super) process: ProcessId,
     pid: u32,
-    time_micros: u64,
+    pub(super) command_line: String,
+    /// `Server` for any process of the attacked service, and `Unrelated` for an outsider.
+    pub(super) relation: Relation,
+    /// `None` for the node's own files.
+    pub(super) container: Option<Container>,
+    /// Zero if a container reached into the node.
+    pub(super) mount_namespace: u32,
+    is_package_manager: bool,
 }
 
 #[derive(Debug)]
-struct Job {
-    file: JobFile,
-    author: Author,
-    removed_micros: Option<u64>,
-}
-
-/// A systemd service that a member defined.
-#[derive(Debug)]
-struct Service {
-    author: Author,
-    /// For a user service, the user who defined it.
-    user: Option<String>,
+pub(super) struct ChangedFile {
+    pub(super) path: String,
+    pub(super) author: Arc<Author>,
+    pub(super) time_micros: u64,
+    /// Zero unless the author created the file.
+    created_inode: u64,
+    pub(super) was_run: bool,
+    /// Whether the call turned out to have changed nothing.
+    is_unchanged: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Files {
-    /// Keyed by a hash of the container and path.
-    written: FxHashMap<u64, Author>,
+    pub(super) all: Vec<ChangedFile>,
+    /// The latest index in `all`, by a hash of the container and path.
+    by_path: FxHashMap<u64, usize>,
+    /// The same for the host's unit files, by whether they are a user's and by name.
+    units: FxHashMap<(bool, String), usize>,
     hasher: RandomState,
-    /// Keyed by path and container.
-    jobs: BTreeMap<(String, String), Job>,
-    services: BTreeMap<String, Service>,
-    /// Unit files outside of systemd's directories. Their directory can be moved into place.
-    loose_services: BTreeMap<String, Author>,
-    /// Keyed by filename and container.
-    at_jobs: BTreeMap<(String, String), Author>,
-    /// Keyed by container.
-    crontab_authors: BTreeMap<String, Author>,
-    /// Command lines that may spell out a crontab line. The journal doesn't have file contents.
-    cron_commands: BTreeSet<String>,
+    bytes: usize,
 }
 
 impl Files {
-    pub(super) fn observe(
-        &mut self,
-        entry: &JournalEntry,
-        is_member: bool,
-        open_ends: &mut OpenEnds,
-    ) {
-        if facts(entry).event() == Event::Remove {
-            if let Some(job) = self.jobs.get_mut(&job_key(entry)) {
-                job.removed_micros = Some(entry.time_unix_micros);
-            }
-        } else if entry.kind() == Kind::Write {
-            self.observe_write(entry, is_member, open_ends);
-        } else if entry.kind() == Kind::Exec && is_member {
-            self.observe_command(entry, open_ends);
-        }
+    pub(super) fn count(&self) -> usize {
+        self.all.len()
     }
 
     pub(super) fn may_concern(&self, entry: &Outline<'_>) -> bool {
-        let was_written = |path: &[u8]| {
-            !path.is_empty()
-                && self
-                    .written
-                    .contains_key(&self.hasher.hash_one((entry.container_id, path)))
+        let text = |bytes| str::from_utf8(bytes).unwrap_or_default();
+        let was_changed = |path| self.find(text(entry.container_id), text(path)).is_some();
+        let may_be_planted = || {
+            entry.programs.into_iter().any(was_changed)
+                || self.find_unit(text(entry.cgroup)).is_some()
         };
-        let runs_in = |name: &String| {
-            let template = name.split('@').next().unwrap_or_default();
-            let mut units = entry.cgroup.split(|byte| *byte == b'/');
-            units.any(|unit| unit.starts_with(template.as_bytes()))
-        };
-        entry.programs.into_iter().any(was_written)
-            || self.services.keys().any(runs_in)
-            || self
-                .jobs
-                .keys()
-                .any(|(path, _)| path.as_bytes() == entry.target)
+        (entry.kind == Kind::Write && is_hook(text(entry.target)))
+            || (entry.kind == Kind::Exec && !self.all.is_empty() && may_be_planted())
     }
 
-    fn observe_write(&mut self, entry: &JournalEntry, is_member: bool, open_ends: &mut OpenEnds) {
-        let path = &entry.target;
-        if facts(entry).role() == Role::Systemd && path.contains("/systemd/transient/") {
-            // Someone else may be reusing the name.
-            self.services.remove(file_name(path));
-        }
-
-        // Editors save a file by renaming it and writing a new one. Other jobs' names get reused.
-        let job = JobFile::from_path(path);
-        if let Some(JobFile::Crontab | JobFile::Unit | JobFile::Hook | JobFile::Access) = job
-            && let Some(job) = self.jobs.get_mut(&job_key(entry))
-        {
-            job.removed_micros = None;
-        }
-        if !is_member || (facts(entry).installed_name == "touch" && job.is_none()) {
-            return;
-        }
-
-        if facts(entry).role() == Role::PackageManager {
-            if job.is_some() {
-                open_ends.add_unfollowed(
-                    "This incident installed packages, whose services and jobs aren't followed"
-                        .to_owned(),
-                );
-            }
-            return;
-        }
-
-        let author = Author::of(entry);
-        if self.written.len() < FILES_MAX {
-            self.written.entry(self.key(entry, path)).or_insert(author);
+    /// Applies a write. An outsider's counts only if it could be a way back in.
+    pub(super) fn add(&mut self, entry: &JournalEntry, relation: Relation, gaps: &mut Gaps) {
+        let is_on_node = !entry.node_path.is_empty();
+        let path = if is_on_node {
+            &entry.node_path
         } else {
-            open_ends.add_overflow("files");
-        }
-
-        if job.is_none() && path.ends_with(".service") && self.has_room(open_ends) {
-            self.loose_services
-                .entry(file_name(path).to_owned())
-                .or_insert(author);
-        }
-        let Some(job) = job.filter(|_| self.has_room(open_ends)) else {
-            return;
+            &entry.target
         };
-        self.add_job(job_key(entry), job, author);
-        match job {
-            JobFile::At if path.starts_with("/var/spool/") => {
-                self.at_jobs.insert(at_job_key(entry), author);
-            }
-            JobFile::Crontab => {
-                self.crontab_authors
-                    .entry(facts(entry).container_id.clone())
-                    .or_insert(author);
-            }
-            JobFile::Unit | JobFile::TransientUnit => self.add_unit_file(entry, author),
-            JobFile::At | JobFile::Hook | JobFile::Access => {}
-        }
-    }
-
-    fn observe_command(&mut self, entry: &JournalEntry, open_ends: &mut OpenEnds) {
-        let line = &entry.command_line;
-        if line.contains("cron") && self.cron_commands.len() < CRON_COMMANDS_MAX {
-            self.cron_commands.insert(line.clone());
-        }
-        if facts(entry).installed_name != "systemctl" {
-            return;
-        }
-
-        if mentions(line, "set-environment") || mentions(line, "import-environment") {
-            open_ends.add_unfollowed(format!(
-                "PID {} changed the environment of future systemd services",
-                entry.pid
-            ));
-        }
-        // `systemctl link` and `systemctl enable` accept a unit file in any directory.
-        let paths = line
-            .split(' ')
-            .filter(|word| word.contains('/') && is_unit_name(word));
-        for path in paths {
-            let is_user = mentions(line, "--user");
-            if (is_user || entry.user == "root") && self.has_room(open_ends) {
-                self.add_job(
-                    (path.to_owned(), String::new()),
-                    JobFile::Unit,
-                    Author::of(entry),
-                );
-                self.add_service(entry, file_name(path), Author::of(entry), is_user);
-            }
-        }
-    }
-
-    pub(super) fn add_transient_unit(
-        &mut self,
-        entry: &JournalEntry,
-        pid: u32,
-        may_restart: bool,
-        open_ends: &mut OpenEnds,
-    ) {
-        if !self.has_room(open_ends) {
-            return;
-        }
-        let author = Author {
-            pid,
-            ..Author::of(entry)
+        let bytes_max = match relation {
+            Relation::Unrelated if !is_hook(path) => return,
+            Relation::Unrelated => ATTACK_BYTES_MAX,
+            _ if is_hook(path) => HOOK_BYTES_MAX,
+            Relation::Descendant => ATTACK_BYTES_MAX,
+            Relation::Server
+            | Relation::SessionStartup
+            | Relation::Inferred
+            | Relation::Runtime
+            | Relation::Probe => SERVER_BYTES_MAX,
         };
-        self.add_unit_file(entry, author);
-        if may_restart || !entry.target.ends_with(".service") {
-            self.add_job(job_key(entry), JobFile::TransientUnit, author);
-        }
-    }
 
-    fn add_job(&mut self, key: (String, String), file: JobFile, author: Author) {
-        let job = Job {
-            file,
+        let author = self.author(entry, relation, is_on_node);
+        let container_id = author.container_id();
+        let earlier = self.find(container_id, path).map(|index| &self.all[index]);
+        if earlier.is_some_and(|earlier| earlier.covers(&author, facts(entry).created_inode)) {
+            return;
+        }
+        if self.bytes >= bytes_max {
+            return gaps.add_overflow("changed files");
+        }
+
+        let index = self.all.len();
+        self.bytes += FILE_BYTES + path.len();
+        self.by_path.insert(self.key(container_id, path), index);
+        let kind = Persistence::from_path(path).filter(|_| author.container.is_none());
+        if let Some(Persistence::Unit | Persistence::TransientUnit) = kind {
+            // Anyone can give a file the name of a system service.
+            let is_users = entry.user != "root";
+            self.units
+                .insert((is_users, file_name(path).to_owned()), index);
+        }
+        self.all.push(ChangedFile {
+            path: path.clone(),
             author,
-            removed_micros: None,
-        };
-        self.jobs.entry(key).or_insert(job).removed_micros = None;
+            time_micros: entry.time_unix_micros,
+            created_inode: facts(entry).created_inode,
+            was_run: false,
+            is_unchanged: false,
+        });
     }
 
-    fn add_unit_file(&mut self, entry: &JournalEntry, author: Author) {
-        let path = &entry.target;
-        let is_user = path.contains("/systemd/user/") || path.starts_with("/run/user/");
-        if is_user
-            || SYSTEM_UNIT_DIRECTORIES
-                .iter()
-                .any(|start| path.starts_with(start))
-        {
-            self.add_service(entry, file_name(path), author, is_user);
-        }
+    fn author(&self, entry: &JournalEntry, relation: Relation, is_on_node: bool) -> Arc<Author> {
+        let facts = facts(entry);
+        let mount_namespace = if is_on_node { 0 } else { facts.mount_namespace };
+        let identity = (facts.process, relation, mount_namespace);
+        let previous =
+            self.all.last().map(|file| &file.author).filter(|author| {
+                (author.process, author.relation, author.mount_namespace) == identity
+            });
+        previous.cloned().unwrap_or_else(|| {
+            Arc::new(Author {
+                process: facts.process,
+                pid: entry.pid,
+                command_line: short_command(entry),
+                relation,
+                container: entry.container.clone().filter(|_| !is_on_node),
+                mount_namespace,
+                is_package_manager: facts.role() == Role::PackageManager,
+            })
+        })
     }
 
-    fn add_service(&mut self, entry: &JournalEntry, name: &str, author: Author, is_user: bool) {
-        if name.ends_with(".service") && facts(entry).container_id.is_empty() {
-            let user = is_user.then(|| entry.user.clone());
-            self.services
-                .entry(name.to_owned())
-                .or_insert(Service { author, user });
-        }
+    fn key(&self, container_id: &str, path: &str) -> u64 {
+        self.hasher.hash_one((container_id, path))
     }
 
-    fn has_room(&self, open_ends: &mut OpenEnds) -> bool {
-        let has_room =
-            self.jobs.len() + self.services.len() + self.loose_services.len() + self.at_jobs.len()
-                < JOBS_MAX;
-        if !has_room {
-            open_ends.add_overflow("jobs and units");
-        }
-        has_room
+    fn find(&self, container_id: &str, path: &str) -> Option<usize> {
+        self.by_path.get(&self.key(container_id, path)).copied()
     }
 
-    pub(super) fn handle_reboot(&mut self) {
-        self.jobs.retain(|(path, _), _| !path.starts_with("/run/"));
-    }
-
-    /// Returns why a process that isn't a member yet belongs to the lineage.
-    pub(super) fn match_process(
-        &mut self,
-        entry: &JournalEntry,
-        open_ends: &mut OpenEnds,
-    ) -> Option<Text> {
-        let reason = self
-            .match_service(entry)
-            .or_else(|| self.match_cron_job(entry))
-            .or_else(|| self.match_program(entry, open_ends));
-        reason.map(Text::from)
-    }
-
-    fn match_service(&mut self, entry: &JournalEntry) -> Option<String> {
-        let is_systemd = facts(entry).role() == Role::Systemd && !self.wrote_executable(entry);
-        if self.services.is_empty() || is_systemd {
+    /// Returns the unit file, or else the template, of the service that has this cgroup.
+    fn find_unit(&self, cgroup: &str) -> Option<usize> {
+        if self.units.is_empty() {
             return None;
         }
-
-        let cgroup = &facts(entry).cgroup;
-        let is_user = is_managed_by_user(cgroup);
-        let unit = if is_user {
-            cgroup
-                .split('/')
-                .filter(|name| name.ends_with(".service"))
-                .nth(1)?
-        } else {
-            outermost_unit(cgroup)?
+        let unit = cgroup.rsplit('/').find(|name| is_unit_name(name))?;
+        let template = unit
+            .split_once('@')
+            .map(|(name, _)| format!("{name}@.service"));
+        let find = |name: String| {
+            let by_user = self
+                .units
+                .get(&(true, name.clone()))
+                .filter(|_| is_managed_by_user(cgroup));
+            by_user.or(self.units.get(&(false, name))).copied()
         };
-        let name = match unit.split_once('@') {
-            Some((template, _)) if !self.services.contains_key(unit) => {
-                format!("{template}@.service")
-            }
-            _ => unit.to_owned(),
-        };
-        let service = self
-            .services
-            .get(&name)
-            .filter(|service| match &service.user {
-                Some(user) => is_user && (*user == entry.user || user == "root"),
-                None => !is_user,
-            })?;
+        find(unit.to_owned()).or_else(|| find(template?))
+    }
 
-        // If the service was already running, the lineage only edited it.
-        let Author { pid, time_micros } = service.author;
-        if started_micros(entry) + 2 * TICK_MICROS < time_micros {
-            self.services.remove(&name);
+    /// Returns the evidence if a process was started from a file that the attack had changed.
+    pub(super) fn match_process(&mut self, entry: &JournalEntry) -> Option<Text> {
+        if entry.kind() != Kind::Exec || self.all.is_empty() {
             return None;
         }
-        Some(format!(
-            "started by the unit {unit}, which PID {pid} created"
-        ))
-    }
+        let facts = facts(entry);
+        let programs = [&entry.script, &entry.exe_path].map(|path| {
+            let index = self.find(&facts.container_id, path)?;
+            Some((index, entry.time_unix_micros))
+        });
+        // Without this exception, every service would be started from systemd's helper.
+        let unit = self
+            .find_unit(&facts.cgroup)
+            .filter(|_| facts.role() != Role::Systemd);
 
-    fn match_cron_job(&self, entry: &JournalEntry) -> Option<String> {
-        let author = self
-            .crontab_authors
-            .get(&facts(entry).container_id)
-            .filter(|author| {
-                facts(entry).parent_role() == Role::Cron
-                    && author.time_micros <= entry.time_unix_micros
-            })?;
-
-        let command = command(entry);
-        let program = command.split(' ').next().unwrap_or_default();
-        let is_ours = self.author(entry, program).is_some()
-            || self
-                .cron_commands
-                .iter()
-                .any(|line| schedules(line, command, &entry.user));
-        is_ours.then(|| format!("started by the cron job that PID {} created", author.pid))
-    }
-
-    fn match_program(&self, entry: &JournalEntry, open_ends: &mut OpenEnds) -> Option<String> {
-        let (path, Author { pid, .. }) = [&entry.script, &entry.exe_path]
+        let unit = unit.map(|index| (index, started_micros(entry)));
+        programs
             .into_iter()
-            .find_map(|path| Some((path, self.author(entry, path)?)))?;
-
-        // Everything that sshd or cron starts would join the lineage too, as would everyone who
-        // uses a modified shell.
-        let is_shared_tool =
-            is_packaged_program(path) && facts(entry).cgroup.starts_with("/user.slice/");
-        if facts(entry).role() != Role::Ordinary || is_shared_tool {
-            open_ends.add_unfollowed(format!("{path} ran after PID {pid} wrote it"));
-            return None;
-        }
-        Some(format!("started from {path}, which PID {pid} wrote"))
+            .chain([unit])
+            .flatten()
+            .find_map(|(index, time_micros)| {
+                let file = &mut self.all[index];
+                file.confirm_run(entry, time_micros).then(|| {
+                    format!(
+                        "started from {}, which PID {} wrote",
+                        file.path, file.author.pid
+                    )
+                    .into()
+                })
+            })
     }
 
-    /// Recognizes the fork of atd that runs a job. It names the output file after the job file.
-    pub(super) fn match_at_job(&self, entry: &JournalEntry) -> Option<Text> {
-        let author = self.at_jobs.get(&at_job_key(entry))?;
-        let is_output = entry.kind() == Kind::Write && JobFile::from_path(&entry.target).is_none();
-        is_output.then(|| format!("started by the at job that PID {} created", author.pid).into())
+    /// Notes that one of the attack's own processes ran a file.
+    pub(super) fn note_run(&mut self, entry: &JournalEntry) {
+        for path in [&entry.script, &entry.exe_path] {
+            if let Some(index) = self.find(&facts(entry).container_id, path) {
+                self.all[index].was_run = true;
+            }
+        }
     }
 
     pub(super) fn is_installed_init_script(&self, entry: &JournalEntry) -> bool {
@@ -362,131 +231,104 @@ impl Files {
         (script.starts_with("/etc/init.d/") || script.starts_with("/etc/rc.d/init.d/"))
             && entry.user == "root"
             && !facts(entry).installed_name.is_empty()
-            && self.author(entry, script).is_none()
+            && self.find(&facts(entry).container_id, script).is_none()
     }
 
-    pub(super) fn wrote_executable(&self, entry: &JournalEntry) -> bool {
-        self.author(entry, &entry.exe_path).is_some()
-    }
-
-    pub(super) fn count(&self) -> usize {
-        self.written.len()
-    }
-
-    /// Returns the member that wrote `path` before the entry.
-    fn author(&self, entry: &JournalEntry, path: &str) -> Option<Author> {
-        if path.is_empty() || self.written.is_empty() {
-            return None;
-        }
-        let author = self.written.get(&self.key(entry, path))?;
-        (author.time_micros <= entry.time_unix_micros + TICK_MICROS).then_some(*author)
-    }
-
-    fn key(&self, entry: &JournalEntry, path: &str) -> u64 {
-        self.hasher
-            .hash_one((facts(entry).container_id.as_bytes(), path.as_bytes()))
-    }
-
-    /// `outsiders` are the running processes that aren't members.
-    pub(super) fn report(&self, outsiders: &[JournalEntry], open_ends: &mut OpenEnds) {
-        for (name, author) in &self.loose_services {
-            let is_running = outsiders.iter().any(|outsider| {
-                mentions(
-                    &facts(outsider).cgroup,
-                    name.trim_end_matches(".service").trim_end_matches('@'),
-                ) && started_micros(outsider) + TICK_MICROS >= author.time_micros
-            });
-            if is_running {
-                open_ends.add_unfollowed(format!(
-                    "The unit {name} started a process after PID {} wrote a file of that name",
-                    author.pid
-                ));
-            }
-        }
-
-        for ((path, _), job) in &self.jobs {
-            let pid = job.author.pid;
-            if let Some(removed) = job.removed_micros {
-                for outsider in outsiders
-                    .iter()
-                    .filter(|outsider| job.may_have_started(outsider, removed))
-                {
-                    open_ends.add_unfollowed(format!(
-                        "{path}, which PID {pid} wrote, may have started PID {}: {}",
-                        outsider.pid, outsider.command_line
-                    ));
-                }
-                continue;
-            }
-
-            open_ends.add_pending(match job.file {
-                JobFile::At => {
-                    format!("The at job {path}, which PID {pid} created, hasn't run yet")
-                }
-                JobFile::Crontab => {
-                    format!("The crontab {path}, which PID {pid} wrote, can start jobs")
-                }
-                JobFile::Unit => {
-                    format!("The unit {path}, which PID {pid} wrote, can start processes")
-                }
-                JobFile::TransientUnit => {
-                    format!(
-                        "The unit {}, which PID {pid} created, can start processes",
-                        file_name(path)
-                    )
-                }
-                JobFile::Hook => format!("{path}, which PID {pid} wrote, can run commands later"),
-                JobFile::Access => format!("{path}, which PID {pid} wrote, can grant access later"),
-            });
-        }
-    }
-}
-
-impl Job {
-    /// Removing a job file doesn't stop what it has already started.
-    fn may_have_started(&self, process: &JournalEntry, removed_micros: u64) -> bool {
-        let facts = facts(process);
-        let is_candidate = match self.file {
-            JobFile::Crontab => process.parent_pid == 1 || facts.parent_role() == Role::Cron,
-            JobFile::Hook | JobFile::Unit | JobFile::Access => {
-                process.parent_pid == 1 && facts.role() == Role::Ordinary
-            }
-            // What these start is always followed.
-            JobFile::At | JobFile::TransientUnit => false,
+    /// Returns whether the executable or the script is the very file that a tracked process created.
+    pub(super) fn runs_created_file(&self, process: &Process) -> bool {
+        let container_id = process
+            .container
+            .as_ref()
+            .map_or("", |container| &container.id);
+        let created = |path: &str| {
+            let file = &self.all[self.find(container_id, path)?];
+            let is_own = file.author.relation == Relation::Descendant
+                && !file.author.is_package_manager
+                && file.created_inode != 0;
+            is_own.then_some(file)
         };
-        let lifetime = self.author.time_micros..removed_micros;
-        let mut chain = facts.ancestors.iter().chain([&facts.process]);
-        is_candidate
-            && chain
-                .any(|id| lifetime.contains(&(ancestor_started_micros(process, *id) + TICK_MICROS)))
+
+        let executable = FileStatus::Present {
+            inode: process.exe_inode,
+            changed_micros: micros(process.exe_changed_at),
+        };
+        let script = process.script.as_deref().and_then(created);
+        created(&process.exe_path).is_some_and(|file| file.is_same_as(executable))
+            || script.is_some_and(|file| file.is_same_as(file.inspect(&[process.key.pid])))
+    }
+
+    /// Returns whether anyone has created the unit file for this cgroup during the attack.
+    pub(super) fn is_new_unit(&self, cgroup: &str) -> bool {
+        self.find_unit(cgroup)
+            .is_some_and(|index| self.all[index].created_inode != 0)
     }
 }
 
 impl Author {
-    fn of(entry: &JournalEntry) -> Self {
-        Self {
-            pid: entry.pid,
-            time_micros: entry.time_unix_micros,
+    pub(super) fn container_id(&self) -> &str {
+        self.container
+            .as_ref()
+            .map_or("", |container| &container.id)
+    }
+
+    /// Lower values are closer to the attack.
+    pub(super) fn distance(&self) -> u8 {
+        match self.relation {
+            Relation::Descendant | Relation::SessionStartup => 0,
+            Relation::Inferred => 1,
+            Relation::Server => 2,
+            Relation::Unrelated | Relation::Runtime | Relation::Probe => 3,
         }
     }
 }
 
-fn at_job_key(entry: &JournalEntry) -> (String, String) {
-    (
-        file_name(&entry.target).to_owned(),
-        facts(entry).container_id.clone(),
-    )
-}
+impl ChangedFile {
+    /// Returns whether another write to the same path adds nothing to this one.
+    fn covers(&self, author: &Author, created_inode: u64) -> bool {
+        let is_recreated = created_inode != 0 && created_inode != self.created_inode;
+        !self.is_unchanged
+            && self.author.mount_namespace == author.mount_namespace
+            && self.author.distance() <= author.distance()
+            && !(is_recreated && author.relation == Relation::Descendant)
+    }
 
-fn job_key(entry: &JournalEntry) -> (String, String) {
-    (entry.target.clone(), facts(entry).container_id.clone())
-}
+    /// Returns whether starting from this file at the given time is evidence against a process.
+    /// Upgrades restart many services, so a package's files are only listed.
+    fn confirm_run(&mut self, entry: &JournalEntry, time_micros: u64) -> bool {
+        if self.author.relation == Relation::Unrelated
+            || self.author.is_package_manager
+            || time_micros + 2 * TICK_MICROS < self.time_micros
+        {
+            return false;
+        }
+        if !self.was_run && !self.is_unchanged {
+            let is_on_node = self.author.container.is_none();
+            let pids = [entry.pid]
+                .into_iter()
+                .chain(is_on_node.then_some(INIT_PID));
+            self.is_unchanged = self.is_older(self.inspect(&Vec::from_iter(pids)));
+            self.was_run = !self.is_unchanged;
+        }
+        !self.is_unchanged
+    }
 
-/// Returns whether `text` has `command` right after a cron schedule and an optional username.
-fn schedules(text: &str, command: &str, user: &str) -> bool {
-    let Some((before, _)) = text.split_once(command).filter(|_| mentions(text, command)) else {
-        return false;
-    };
-    let previous_word = before.split_whitespace().rfind(|word| *word != user);
-    previous_word.is_some_and(|word| word == "*" || word.contains('@'))
+    fn inspect(&self, pids: &[u32]) -> FileStatus {
+        inspect_files(pids, vec![self.path.clone()])[0]
+    }
+
+    /// Returns whether the file at this path was last changed before the call.
+    pub(super) fn is_older(&self, status: FileStatus) -> bool {
+        matches!(status, FileStatus::Present { changed_micros, .. }
+            if changed_micros.saturating_add(CTIME_SLACK_MICROS) < self.time_micros)
+    }
+
+    fn is_same_as(&self, status: FileStatus) -> bool {
+        matches!(status, FileStatus::Present { inode, .. } if inode == self.created_inode)
+            && !self.is_older(status)
+    }
+
+    /// A path that was masked, cut short or not valid UTF-8 doesn't lead to its file.
+    pub(super) fn has_exact_path(&self) -> bool {
+        !self.path.contains(MASK) && !self.path.contains(['…', char::REPLACEMENT_CHARACTER])
+    }
 }

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use rustc_hash::FxHashMap;
 use tiercel_alert::{Redactor, Text};
 use tiercel_detection::event::Process;
-use tiercel_proto::journal::SERVER_LOOKBACK_MICROS;
 use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{JournalEntry, LineageRoots};
 
@@ -30,7 +29,7 @@ impl Tracer {
     /// The time to allow for [`Self::load`] while a user waits.
     pub const LOAD_TIMEOUT: Duration = Duration::from_millis(2_500);
 
-    /// Reads the journal, if there is one. Whatever can't be read by the deadline is an open end.
+    /// Reads the journal, if there is one. Whatever can't be read by the deadline is a gap.
     pub fn load(
         journal: Option<&Snapshot>,
         roots: &LineageRoots,
@@ -39,9 +38,14 @@ impl Tracer {
         deadline: Instant,
     ) -> Self {
         let mut tracer = Self::new(roots, redactor);
-        let mut start = tracer.find_start(journal, table, deadline);
-        if !tracer.servers.is_empty() {
-            start = start.saturating_sub(SERVER_LOOKBACK_MICROS);
+        let start = tracer.find_start(journal, table, deadline);
+        let start = start.saturating_sub(tracer.lookback_micros());
+        if let Some(journal) = journal.filter(|_| !roots.logins.is_empty()) {
+            journal.replay(start, part_way_to(deadline, 3), |entry| {
+                if tracer.logins.may_concern(entry) {
+                    tracer.logins.note_exact_matches(&entry.decode());
+                }
+            });
         }
         match journal {
             Some(journal) => journal.replay(start, deadline, |entry| {
@@ -49,9 +53,7 @@ impl Tracer {
                     tracer.observe(&entry.decode());
                 }
             }),
-            None => tracer
-                .open_ends
-                .add_missing("the journal is disabled or stalled"),
+            None => tracer.gaps.add("the journal is disabled or stalled"),
         }
         tracer
     }
@@ -64,6 +66,10 @@ impl Tracer {
         deadline: Instant,
     ) -> u64 {
         let since = self.roots.since_unix_micros;
+        if !self.roots.logins.is_empty() {
+            return since;
+        }
+
         let starts = self
             .roots
             .alerted
@@ -84,8 +90,8 @@ impl Tracer {
 
         let earliest = since.saturating_sub(DAY_MICROS);
         if self.began_micros < earliest {
-            self.open_ends
-                .add_missing("activity from more than a day before the first alert isn't followed");
+            self.gaps
+                .add("activity from more than a day before the first alert isn't followed");
         }
 
         let deadline = part_way_to(deadline, 4);
@@ -101,8 +107,8 @@ impl Tracer {
             }
         }
         if !is_complete {
-            self.open_ends
-                .add_missing("the journal could not be searched completely");
+            self.gaps
+                .add("the journal could not be searched completely");
         }
         start.max(earliest)
     }
@@ -144,7 +150,7 @@ impl RootSearch {
         for process in table {
             let entry = tracer.describe(process, Action::Fork);
             if tracer.sessions.contains(&entry.origin) {
-                tracer.began_micros = tracer.began_micros.min(micros(process.started_at));
+                tracer.begin_by(micros(process.started_at));
             }
 
             let has_origin = tracer.origins.contains(&entry.origin);
@@ -173,8 +179,8 @@ impl RootSearch {
         }
         if self.resolved.len() + self.sightings.len() < tracer.roots.alerted.len() {
             tracer
-                .open_ends
-                .add_missing("the journal has no record of a process that alerted");
+                .gaps
+                .add("the journal has no record of a process that alerted");
         }
     }
 }

@@ -1,41 +1,45 @@
-//! Derives an incident's *lineage*: the processes involved in it, and the *open ends* where there
-//! may be more. See `docs/concepts/lineage.md`.
+//! Derives an incident's *lineage*, the processes that are *tracked* because they descend from its
+//! roots, and what else may be left of the attack. See `docs/concepts/lineage.md`.
 //!
-//! A [`Tracer`] is a pure state machine that takes journal entries in order, and then the process
-//! table (`running.rs`). It follows descendants itself. `files.rs` follows handoffs through files,
-//! and `requests.rs` follows handoffs through sockets. Only `load.rs` does I/O.
+//! A [`Tracer`] takes journal entries in order (`load.rs`), and then the process table
+//! (`running.rs`). It doesn't know how launchers work. Every untracked process that is new is listed,
+//! and `evidence.rs` only sorts them. `files.rs` and `effects.rs` collect what outlasts a process.
 
-mod configuration;
+mod effects;
+mod evidence;
 mod files;
+mod gaps;
 mod load;
-mod open_ends;
-mod requests;
+mod logins;
 mod running;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 use rustc_hash::{FxHashMap, FxHashSet};
-use tiercel_alert::{Redactor, SharedSession, Text, split_at_boundary};
-use tiercel_detection::event::LINEAGE_DEPTH_MAX;
+use tiercel_alert::{Redactor, SharedSession, Text};
 use tiercel_detection::event::cgroup::outermost_unit;
+use tiercel_detection::event::{LINEAGE_DEPTH_MAX, ProcessKey};
+use tiercel_proto::journal::SERVER_LOOKBACK_MICROS;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
 use tiercel_proto::v1::{JournalEntry, LineageRoots, OriginFields, Relation};
 
-use self::configuration::Configuration;
-use self::files::Files;
-use self::open_ends::OpenEnds;
-use self::requests::Requests;
+use self::effects::Effects;
+use self::evidence::{Evidence, Reach};
+use self::gaps::Gaps;
+use self::logins::Logins;
 use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, decode_origin, encode_origin};
-use crate::facts::{JobFile, ProcessId, ancestor_started_micros, facts, started_micros};
+use crate::facts::{
+    ProcessId, TICK_MICROS, ancestor_started_micros, facts, process_id, started_micros,
+};
 use crate::outline::Outline;
 use crate::root::LISTENER_STARTUP_NS;
 
 pub(crate) use load::IDLE_MICROS;
-pub use running::{Lineage, Member};
+pub use running::{Lineage, Member, OtherProcess};
 
-/// Limits that keep a tracer under a few megabytes. Reaching one is an open end.
+/// Limits that keep a tracer under a few megabytes.
 const PROCESSES_MAX: usize = 14_000;
 const CGROUPS_MAX: usize = 256;
 
@@ -43,27 +47,41 @@ const CGROUPS_MAX: usize = 256;
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Link {
     Descendant,
-    Handoff(Text),
-    /// The fork of atd that runs the lineage's job. Its descendants are handoffs.
-    JobRunner(Text),
-    /// A member's tmux or screen server that someone else has used. Its new windows are bystanders
-    /// unless a member requested them.
+    /// Started from a file that the attack changed. The text is the evidence.
+    Planted(Text),
+    /// Used one of the attack's addresses or connections.
+    Contact(Text),
+    /// The same for a process that predates the attack. Its descendants are bystanders.
+    OlderContact(Text),
+    /// A tracked tmux or screen server that someone else has used. Its new windows are bystanders.
     SharedServer,
+    /// Not tracked, even if an ancestor is.
     Bystander,
-    /// Started by an installed init script, which is how services restart without systemd.
-    Service,
 }
 
 impl Link {
-    fn is_member(&self) -> bool {
-        matches!(self, Self::Descendant | Self::Handoff(_))
+    fn is_tracked(&self) -> bool {
+        *self == Self::Descendant
+    }
+
+    /// Returns the strong evidence against an untracked process.
+    fn evidence(&self) -> Option<&Text> {
+        match self {
+            Self::Planted(text) | Self::Contact(text) | Self::OlderContact(text) => Some(text),
+            Self::Descendant | Self::SharedServer | Self::Bystander => None,
+        }
+    }
+
+    fn is_involved(&self) -> bool {
+        self.is_tracked() || self.evidence().is_some()
     }
 
     fn for_child(&self) -> Self {
         match self {
-            Self::JobRunner(reason) => Self::Handoff(reason.clone()),
-            Self::SharedServer => Self::Bystander,
-            Self::Descendant | Self::Handoff(_) | Self::Bystander | Self::Service => self.clone(),
+            Self::OlderContact(_) | Self::SharedServer => Self::Bystander,
+            Self::Descendant | Self::Planted(_) | Self::Contact(_) | Self::Bystander => {
+                self.clone()
+            }
         }
     }
 }
@@ -79,14 +97,19 @@ struct KnownProcess {
 #[derive(Debug, Default)]
 pub(crate) struct Attribution {
     pub(crate) relation: Relation,
-    handoff: Option<Text>,
+    evidence: Option<Text>,
 }
 
 impl Attribution {
+    /// Returns whether the entry belongs in the incident's timeline, whatever its origin.
     pub(crate) fn is_member(&self) -> bool {
+        self.is_tracked() || self.relation == Relation::Inferred
+    }
+
+    fn is_tracked(&self) -> bool {
         matches!(
             self.relation,
-            Relation::SessionStartup | Relation::Descendant | Relation::Handoff
+            Relation::SessionStartup | Relation::Descendant
         )
     }
 
@@ -95,7 +118,7 @@ impl Attribution {
         let is_relevant = self.is_member() || entry.origin == *origin || entry.kind() == Kind::Gap;
         (is_relevant && entry.kind() != Kind::Lineage).then(|| JournalEntry {
             relation: self.relation.into(),
-            handoff: self.handoff.as_deref().unwrap_or_default().to_owned(),
+            evidence: self.evidence.as_deref().unwrap_or_default().to_owned(),
             facts: None,
             ..entry.clone()
         })
@@ -112,6 +135,8 @@ pub struct Tracer {
     builder: EntryBuilder,
     /// When the oldest known member started, or the time of the first alert if that is earlier.
     began_micros: u64,
+    /// The same according to the node alone, without trusting the time in `roots`.
+    confirmed_micros: Option<u64>,
     boot: u32,
 
     known: FxHashMap<ProcessId, KnownProcess>,
@@ -119,8 +144,8 @@ pub struct Tracer {
     /// `known` is full.
     disposable: FxHashSet<ProcessId>,
     servers: FxHashSet<ProcessId>,
-    /// Servers that have executed a program since the first alert.
-    replaced_servers: FxHashSet<ProcessId>,
+    /// The sockets of tracked tmux and screen servers.
+    multiplexers: FxHashMap<String, ProcessId>,
     /// Processes that alerted while they were the runtime or a sandbox.
     alerted_runtimes: FxHashSet<ProcessId>,
     /// The cgroups of the services and containers that alerted.
@@ -132,10 +157,11 @@ pub struct Tracer {
     /// Members that fork in a loop, by [`fork_loop_key`]. Between two process tables, a loop can
     /// leave every known ancestor behind.
     fork_loops: FxHashMap<(Bytes, String), Link>,
-    files: Files,
-    configuration: Configuration,
-    requests: Requests,
-    open_ends: OpenEnds,
+    reach: Reach,
+    logins: Logins,
+    evidence: Evidence,
+    effects: Effects,
+    gaps: Gaps,
 }
 
 impl Tracer {
@@ -148,24 +174,59 @@ impl Tracer {
             origins: roots.origins.iter().map(encode_origin).collect(),
             sessions: sessions.map(encode_origin).collect(),
             builder: EntryBuilder::new(redactor.cloned()),
-            began_micros: roots.since_unix_micros,
+            // An attack from another node begins here with its login, if there was one.
+            began_micros: if roots.logins.is_empty() {
+                roots.since_unix_micros
+            } else {
+                u64::MAX
+            },
+            logins: Logins::new(&roots.logins),
+            evidence: Evidence::new(&roots.origins),
             ..Self::default()
         }
     }
 
     /// Returns the number of processes and files that are tracked.
     pub(crate) fn size(&self) -> usize {
-        self.known.len() + self.servers.len() + self.files.count()
+        self.known.len() + self.servers.len() + self.effects.files.count()
     }
 
     pub(crate) fn began_micros(&self) -> u64 {
         self.began_micros
     }
 
+    /// Returns the first command of the logins that the attack opened from other nodes.
+    pub fn first_login(&self) -> Option<(OriginFields, &JournalEntry)> {
+        let (_, entry) = self.logins.first_command.as_ref()?;
+        Some((decode_origin(entry), entry))
+    }
+
+    /// Returns whether a process is tracked, or was when it exited.
+    pub fn is_tracked(&self, process: ProcessKey) -> bool {
+        self.link(process_id(process)).is_some_and(Link::is_tracked)
+    }
+
+    fn begin_by(&mut self, time_micros: u64) {
+        self.began_micros = self.began_micros.min(time_micros);
+        let confirmed = self.confirmed_micros.get_or_insert(time_micros);
+        *confirmed = time_micros.min(*confirmed);
+    }
+
+    /// A server's first alert often comes some time after it was taken over.
+    fn lookback_micros(&self) -> u64 {
+        if self.servers.is_empty() {
+            0
+        } else {
+            SERVER_LOOKBACK_MICROS
+        }
+    }
+
     /// Adds the root of an alerting process. If earlier entries now need to be observed again,
     /// returns the time at which they begin.
     pub(crate) fn add_root(&mut self, entry: &JournalEntry) -> Option<u64> {
         let facts = facts(entry);
+        self.begin_by(entry.time_unix_micros);
+        self.reach.extend(entry);
         if self.servers.len() < PROCESSES_MAX {
             self.servers.extend(&facts.servers);
         }
@@ -176,7 +237,7 @@ impl Tracer {
             if self.alerted_runtimes.len() < PROCESSES_MAX {
                 self.alerted_runtimes.insert(facts.process);
             } else {
-                self.open_ends.add_overflow("processes");
+                self.gaps.add_overflow("processes");
             }
         }
 
@@ -195,12 +256,12 @@ impl Tracer {
             root => root,
         };
         let started = ancestor_started_micros(entry, root);
-        self.began_micros = self.began_micros.min(started);
+        self.begin_by(started);
 
         let root = if is_session { facts.process } else { root };
-        let is_new = !self.link(root).is_some_and(Link::is_member);
+        let is_new = !self.link(root).is_some_and(Link::is_tracked);
         for process in [root, facts.process] {
-            if !self.link(process).is_some_and(Link::is_member) {
+            if !self.link(process).is_some_and(Link::is_tracked) {
                 self.set_link(process, Link::Descendant);
             }
         }
@@ -210,8 +271,7 @@ impl Tracer {
     /// Returns false if observing the entry would have no effect.
     pub(crate) fn may_concern(&self, entry: &Outline<'_>) -> bool {
         let mut chain = entry.ancestors().chain([entry.process]);
-        entry.has_event_or_role
-            || *JOURNAL_ORIGIN == entry.origin
+        *JOURNAL_ORIGIN == entry.origin
             || self.origins.iter().any(|origin| *origin == entry.origin)
             || chain.any(|process| self.known.contains_key(&process))
             || entry.ancestors().len() >= LINEAGE_DEPTH_MAX
@@ -220,55 +280,87 @@ impl Tracer {
                 .keys()
                 .chain(&self.attacked_cgroups)
                 .any(|cgroup| cgroup.as_bytes() == entry.cgroup)
-            || self.requests.may_concern(entry)
-            || self.files.may_concern(entry)
+            || (entry.has_event && !self.multiplexers.is_empty())
+            || self.logins.may_concern(entry)
+            || self.evidence.may_concern(entry)
+            || self.effects.files.may_concern(entry)
     }
 
     /// Applies the next entry. Observing a sequence of entries a second time is harmless.
     pub(crate) fn observe(&mut self, entry: &JournalEntry) -> Attribution {
         let facts = facts(entry);
         if matches!(entry.kind(), Kind::Gap | Kind::Eviction) {
-            self.open_ends.add_gap(entry);
+            self.gaps.add_entry(entry);
             return Attribution::default();
         }
 
         let mut link = self.find_link(entry);
-        if entry.kind() == Kind::Exec {
-            link = self.link_after_exec(entry, link);
-        } else if facts.role() == Role::Atd
-            && link.is_none()
-            && let Some(reason) = self.files.match_at_job(entry)
-        {
-            link = Some(Link::JobRunner(reason));
+        if link == Some(Link::Descendant) && self.effects.files.is_installed_init_script(entry) {
+            // This is how services restart without systemd.
+            link = Some(Link::Bystander);
         }
         if let Some(link) = &link {
             self.remember(entry, link);
         }
 
-        let attribution = self.attribute(entry, link);
-        let is_member = attribution.is_member();
-        if is_member {
-            self.began_micros = self.began_micros.min(entry.time_unix_micros);
+        let attribution = self.attribute(entry, link.as_ref());
+        if attribution.is_tracked() {
+            self.begin_by(entry.time_unix_micros);
+            self.reach.extend(entry);
         }
-        if facts.is_session_startup {
-            return attribution;
+        if !facts.is_session_startup || attribution.relation == Relation::Descendant {
+            self.collect(entry, link.as_ref(), attribution.relation);
         }
+        attribution
+    }
 
-        if entry.kind() == Kind::Exec
-            && entry.time_unix_micros > self.roots.since_unix_micros
-            && self.servers.contains(&facts.process)
+    /// Notes an entry's effects, and what it says about other processes.
+    fn collect(&mut self, entry: &JournalEntry, link: Option<&Link>, relation: Relation) {
+        self.evidence.note_exec(entry);
+        self.watch_multiplexers(entry, relation);
+
+        let author = match relation {
+            Relation::Descendant | Relation::Inferred => relation,
+            Relation::Runtime => return,
+            _ if self.may_act_for_intruder(entry) => Relation::Server,
+            _ if entry.time_unix_micros < self.widen(self.began_micros) => return,
+            _ if !self.reach.contains(entry) => return,
+            Relation::Unrelated | Relation::Server | Relation::SessionStartup | Relation::Probe => {
+                Relation::Unrelated
+            }
+        };
+
+        // An older process that contacted the attack may have any number of other reasons to act.
+        let is_older = matches!(link, Some(Link::OlderContact(_)));
+        let author = if is_older { Relation::Server } else { author };
+        self.effects.observe(entry, author, &mut self.gaps);
+        if matches!(author, Relation::Descendant | Relation::Inferred) {
+            let is_tracked = author == Relation::Descendant;
+            self.logins.note_outgoing(entry, is_tracked, &mut self.gaps);
+        }
+        // Evidence doesn't spread from one contact to the next.
+        if matches!(link, Some(Link::Descendant | Link::Planted(_))) {
+            self.evidence.note_attack(entry);
+        }
+    }
+
+    /// Stops tracking a tmux or screen server once an outsider connects to it.
+    fn watch_multiplexers(&mut self, entry: &JournalEntry, relation: Relation) {
+        let facts = facts(entry);
+        let is_tracked = relation == Relation::Descendant;
+        if facts.event() == Event::Serve {
+            self.multiplexers.remove(&entry.target);
+            let has_room = self.multiplexers.len() < CGROUPS_MAX;
+            if is_tracked && facts.role() == Role::Multiplexer && has_room {
+                self.multiplexers
+                    .insert(entry.target.clone(), facts.process);
+            }
+        } else if facts.event() == Event::Request
+            && !is_tracked
+            && let Some(server) = self.multiplexers.remove(&entry.target)
         {
-            self.replaced_servers.insert(facts.process);
-        }
-        if is_member || self.may_act_for_intruder(entry) {
-            self.configuration
-                .observe(entry, is_member, &mut self.open_ends);
-        }
-        self.files.observe(entry, is_member, &mut self.open_ends);
-        if let Some(server) = self.requests.observe(entry, is_member, &mut self.open_ends) {
             self.set_link(server, Link::SharedServer);
         }
-        self.claim_transient_unit(entry).unwrap_or(attribution)
     }
 
     /// Returns whether an entry comes from the attacked service or container, and isn't part of a
@@ -305,25 +397,38 @@ impl Tracer {
         ancestors.find_map(|ancestor| self.link(*ancestor))
     }
 
-    /// Links a process by its ancestry, origin, cgroup or program.
+    /// Links a process by its ancestry, origin, connection or cgroup, and otherwise by evidence.
     fn find_link(&mut self, entry: &JournalEntry) -> Option<Link> {
         let facts = facts(entry);
         if std::mem::replace(&mut self.boot, facts.boot) != facts.boot {
             self.cgroups.clear();
-            self.files.handle_reboot();
         }
 
-        let own = self.link(facts.process).cloned();
-        let link = own.or_else(|| self.nearest_link(entry).map(Link::for_child));
+        // Evidence gives way if an ancestor has become a root since.
+        let inherited = self.nearest_link(entry).map(Link::for_child);
+        let is_superseded =
+            |own: &&Link| own.evidence().is_some() && inherited == Some(Link::Descendant);
+        let own = self
+            .link(facts.process)
+            .filter(|own| !is_superseded(own))
+            .cloned();
+        let link = own.or(inherited);
         let link = link.or_else(|| self.fork_loops.get(&fork_loop_key(entry)?).cloned());
-        if link.as_ref().is_some_and(Link::is_member) {
+        if link == Some(Link::Descendant) {
             return link;
         }
 
         // The intruder can log in again through an sshd that an init script has restarted.
         let is_new_login = facts.is_session_startup || facts.parent_role() == Role::Sshd;
-        if (link.is_none() || is_new_login) && self.sessions.contains(&entry.origin) {
-            return Some(Link::Descendant);
+        if link.is_none() || is_new_login {
+            if self.sessions.contains(&entry.origin) {
+                return Some(Link::Descendant);
+            }
+            if let Some(link) = self.logins.link(entry) {
+                self.begin_by(started_micros(entry));
+                self.reach.extend(entry);
+                return Some(link);
+            }
         }
         // Probes and exec sessions share a container's cgroup, but don't descend from its init.
         if link.is_none()
@@ -333,39 +438,36 @@ impl Tracer {
         {
             return Some(owner.clone());
         }
-        let reason = self.files.match_process(entry, &mut self.open_ends);
-        reason.map(Link::Handoff).or(link)
+
+        if matches!(link, Some(Link::Planted(_))) || !self.reach.contains(entry) {
+            return link;
+        }
+        let planted = self.effects.files.match_process(entry).map(Link::Planted);
+        planted
+            .or_else(|| link.clone().filter(Link::is_involved))
+            .or_else(|| self.match_contact(entry))
+            .or(link)
     }
 
-    fn link_after_exec(&mut self, entry: &JournalEntry, link: Option<Link>) -> Option<Link> {
-        // A process that is already linked may still be the answer to a request.
-        let requested = self.requests.match_exec(entry, &mut self.open_ends);
-        if link.as_ref().is_some_and(Link::is_member) {
-            if requests::has_exempt_name(entry) && self.files.wrote_executable(entry) {
-                self.open_ends.add_unfollowed(format!(
-                    "PID {} ran {}, which this incident wrote and named after a system program",
-                    entry.pid, entry.exe_path
-                ));
-            }
-            let is_service = self.files.is_installed_init_script(entry);
-            return if is_service {
-                Some(Link::Service)
-            } else {
-                link
-            };
+    /// A shell loop makes its requests through short-lived children, so a new parent counts too.
+    fn match_contact(&mut self, entry: &JournalEntry) -> Option<Link> {
+        if entry.time_unix_micros < self.began_micros || !self.evidence.is_contact(entry) {
+            return None;
+        }
+        let text = Text::from(format!("PID {} contacted {}", entry.pid, entry.target));
+        if started_micros(entry) + TICK_MICROS < self.began_micros {
+            return Some(Link::OlderContact(text));
         }
 
-        if self.nearest_link(entry) == Some(&Link::SharedServer)
-            && self.link(facts(entry).process).is_none()
-            && facts(entry).installed_name != "utempter"
-            && !self.requests.has_window_request(entry)
+        if let Some(&parent) = facts(entry).ancestors.first()
+            && ancestor_started_micros(entry, parent) + 2 * TICK_MICROS >= self.began_micros
+            && self
+                .link(parent)
+                .is_none_or(|link| *link == Link::Bystander)
         {
-            self.open_ends.add_unfollowed(format!(
-                "PID {} started in a tmux or screen server that this incident shares with someone else",
-                entry.pid
-            ));
+            self.set_link(parent, Link::Contact(text.clone()));
         }
-        requested.map(Link::Handoff).or(link)
+        Some(Link::Contact(text))
     }
 
     fn remember(&mut self, entry: &JournalEntry, link: &Link) {
@@ -389,14 +491,14 @@ impl Tracer {
                 },
             );
         }
-        if link.is_member()
+        if link.is_involved()
             && self.fork_loops.len() < CGROUPS_MAX
             && let Some(key) = fork_loop_key(entry)
         {
             self.fork_loops.insert(key, link.clone());
             self.disposable.insert(facts.process);
         }
-        if link.is_member() && has_new_cgroup(entry) && self.cgroups.len() < CGROUPS_MAX {
+        if link.is_involved() && has_new_cgroup(entry) && self.cgroups.len() < CGROUPS_MAX {
             self.cgroups.insert(facts.cgroup.clone(), link.clone());
         }
     }
@@ -419,30 +521,30 @@ impl Tracer {
         }
 
         if self.known.len() >= PROCESSES_MAX && !self.known.contains_key(&process) {
-            self.open_ends.add_overflow("processes");
+            self.gaps.add_overflow("processes");
         } else if process != 0 {
             self.disposable.remove(&process);
             self.known.insert(process, known);
         }
     }
 
-    fn attribute(&self, entry: &JournalEntry, link: Option<Link>) -> Attribution {
+    fn attribute(&self, entry: &JournalEntry, link: Option<&Link>) -> Attribution {
         let facts = facts(entry);
         let is_forwarded_port = entry.kind() == Kind::Connect && facts.role() == Role::Sshd;
-        let (relation, handoff) = match link {
-            _ if self.is_routine_runtime(entry) => (Relation::Runtime, None),
-            Some(Link::Descendant) if facts.is_session_startup && !is_forwarded_port => {
-                (Relation::SessionStartup, None)
-            }
-            Some(Link::Descendant) => (Relation::Descendant, None),
-            Some(Link::Handoff(reason)) => (Relation::Handoff, Some(reason)),
-            Some(Link::SharedServer) => (Relation::Server, None),
-            _ if self.servers.contains(&facts.process) => (Relation::Server, None),
-            Some(Link::JobRunner(_) | Link::Bystander | Link::Service) | None => {
-                (facts.default_relation(), None)
-            }
+        let is_startup = facts.is_session_startup && !is_forwarded_port;
+        let relation = match link {
+            _ if self.is_routine_runtime(entry) => Relation::Runtime,
+            Some(Link::Descendant) if is_startup => Relation::SessionStartup,
+            Some(Link::Descendant) => Relation::Descendant,
+            Some(link) if link.is_involved() => Relation::Inferred,
+            _ if self.servers.contains(&facts.process) => Relation::Server,
+            _ => facts.default_relation(),
         };
-        Attribution { relation, handoff }
+        let evidence = link.and_then(Link::evidence);
+        Attribution {
+            relation,
+            evidence: evidence.filter(|_| relation == Relation::Inferred).cloned(),
+        }
     }
 
     /// The runtime's process goes on to become the container's command, so its own link says nothing
@@ -451,27 +553,8 @@ impl Tracer {
         let facts = facts(entry);
         facts.default_relation() == Relation::Runtime
             && !self.alerted_runtimes.contains(&facts.process)
-            && !self.nearest_link(entry).is_some_and(Link::is_member)
+            && !self.nearest_link(entry).is_some_and(Link::is_tracked)
             && !self.sessions.contains(&entry.origin)
-    }
-
-    /// Attributes a unit file that systemd wrote to the member that requested it.
-    fn claim_transient_unit(&mut self, entry: &JournalEntry) -> Option<Attribution> {
-        let is_new_unit = entry.kind() == Kind::Write
-            && facts(entry).role() == Role::Systemd
-            && JobFile::from_path(&entry.target) == Some(JobFile::TransientUnit);
-        let request = is_new_unit.then(|| self.requests.match_unit(entry))??;
-
-        self.files.add_transient_unit(
-            entry,
-            request.pid,
-            request.may_restart(),
-            &mut self.open_ends,
-        );
-        Some(Attribution {
-            relation: Relation::Handoff,
-            handoff: Some(format!("requested by PID {}", request.pid).into()),
-        })
     }
 
     /// Returns the indices in `roots.alerted` that refer to the entry's process.
@@ -519,23 +602,4 @@ fn has_new_cgroup(entry: &JournalEntry) -> bool {
     facts.parent_role() == Role::Runtime
         && facts.is_namespace_init
         && !facts.container_id.is_empty()
-}
-
-/// Returns `COMMAND` for `sh -c COMMAND`, and otherwise the whole command line.
-fn command(entry: &JournalEntry) -> &str {
-    match entry.command_line.split_once(" -c ") {
-        Some((shell, command)) if shell.ends_with("sh") && !shell.contains(' ') => command.trim(),
-        _ => &entry.command_line,
-    }
-}
-
-/// Returns whether `text` contains `phrase`, and not as part of a longer name.
-fn mentions(text: &str, phrase: &str) -> bool {
-    let is_name_part = |ch: char| ch.is_alphanumeric() || matches!(ch, '-' | '_');
-    !phrase.is_empty()
-        && text.match_indices(phrase).any(|(start, _)| {
-            let (before, rest) = split_at_boundary(text, start);
-            let (_, after) = split_at_boundary(rest, phrase.len());
-            !before.ends_with(is_name_part) && !after.starts_with(is_name_part)
-        })
 }

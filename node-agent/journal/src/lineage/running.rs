@@ -1,23 +1,30 @@
-//! Applies a tracer to the process table.
+//! Divides the process table into tracked processes, other new ones, and the rest.
 
+use std::cmp::Reverse;
+use std::collections::HashSet;
 use std::sync::Arc;
+use std::time::Instant;
 
 use rustc_hash::FxHashMap;
-use tiercel_detection::event::Process;
-use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::{JournalEntry, OpenEnd, Relation};
+use tiercel_detection::event::{CodeSource, Origin, Process};
+use tiercel_proto::v1::{Assessment, JournalEntry, Relation};
 
-use super::{Link, Tracer};
+use super::evidence::EXEC_DELAY_MICROS;
+use super::{Attribution, Tracer};
+use crate::entry::micros;
 use crate::facts::{facts, process_id, role};
 use crate::observation::{Action, Observation};
-use crate::root::{runs_same_program, service};
+use crate::root::runs_same_program;
 
-/// The running processes that are involved in an incident.
+/// The running processes that are, or may be, involved in an incident.
 #[derive(Debug, Clone, Default)]
 pub struct Lineage {
-    /// Oldest first. Includes the entry point, as [`Relation::Server`].
+    /// The tracked processes and the entry point ([`Relation::Server`]), oldest first.
     pub members: Vec<Member>,
-    pub open_ends: Vec<OpenEnd>,
+    /// Every other process that is new or has strong evidence against it, most suspicious first.
+    pub others: Vec<OtherProcess>,
+    /// Why processes or effects may be missing.
+    pub gaps: Vec<String>,
     /// The short IDs of the containers in which alerts were raised.
     pub alerted_containers: Vec<String>,
 }
@@ -26,9 +33,29 @@ pub struct Lineage {
 pub struct Member {
     pub process: Arc<Process>,
     pub relation: Relation,
-    /// The reason for [`Relation::Handoff`].
-    pub handoff: String,
     pub alerted: bool,
+}
+
+#[derive(Debug, Clone)]
+pub struct OtherProcess {
+    pub process: Arc<Process>,
+    /// [`Relation::Inferred`] if the evidence is strong.
+    pub relation: Relation,
+    /// Empty if the process is merely new.
+    pub evidence: String,
+    /// Whether it's another instance of what its service was running before the attack.
+    pub is_routine: bool,
+    /// Whether the node's own records place it within the attack's time. Only then can it be killed.
+    pub is_confirmed: bool,
+    suspicion: u8,
+}
+
+/// A process that isn't tracked.
+struct Outsider<'a> {
+    process: &'a Arc<Process>,
+    entry: JournalEntry,
+    attribution: Attribution,
+    is_fork: bool,
 }
 
 impl Tracer {
@@ -40,73 +67,224 @@ impl Tracer {
 
         let mut members = Vec::new();
         let mut outsiders = Vec::new();
-        let mut servers: Vec<&Process> = Vec::new();
-        let mut strays = Vec::new();
         for process in oldest_first {
-            let parent = by_pid.get(&process.parent_pid).copied();
-            let entry = self.describe(process, last_action(process, parent));
+            let action = last_action(process, by_pid.get(&process.parent_pid).copied());
+            let is_fork = matches!(action, Action::Fork);
+            let entry = self.describe(process, action);
             let link = self.find_link(&entry);
             if let Some(link) = &link {
                 self.remember(&entry, link);
             }
 
-            let JournalEntry {
-                pid, command_line, ..
-            } = &entry;
-            if link == Some(Link::Service) {
-                if is_detached(process) || self.nearest_link(&entry) != Some(&Link::Service) {
-                    strays.push(format!("PID {pid} is treated as a service, because an init script started it: {command_line}"));
-                }
-            } else if self.servers.contains(&process_id(process.key)) {
-                servers.push(process);
-                if link.is_none() && self.replaced_servers.contains(&process_id(process.key)) {
-                    strays.push(format!("PID {pid} is treated as the server, but has since executed a program: {command_line}"));
-                }
-            } else if link.is_none() && self.is_stray(process, &entry, &servers) {
-                strays.push(format!(
-                    "PID {pid} raised no alert in this incident, but may be part of it: {command_line}"
-                ));
+            let attribution = self.attribute(&entry, link.as_ref());
+            let is_server = self.servers.contains(&facts(&entry).process);
+            if attribution.is_tracked() || is_server {
+                self.reach.extend(&entry);
+                members.push(Member {
+                    process: Arc::clone(process),
+                    relation: if attribution.is_tracked() {
+                        attribution.relation
+                    } else {
+                        Relation::Server
+                    },
+                    alerted: self.has_alerted(&entry),
+                });
             }
-
-            let attribution = self.attribute(&entry, link);
-            if !attribution.is_member() && attribution.relation != Relation::Server {
-                outsiders.push(self.hide_foreign_command(entry));
-                continue;
+            // Kernel threads have no executable.
+            if !attribution.is_tracked()
+                && !(process.exe_path.is_empty() && process.parent_pid == 2)
+            {
+                outsiders.push(Outsider {
+                    process,
+                    entry,
+                    attribution,
+                    is_fork,
+                });
             }
-            members.push(Member {
-                process: Arc::clone(process),
-                relation: attribution.relation,
-                handoff: attribution
-                    .handoff
-                    .as_deref()
-                    .unwrap_or_default()
-                    .to_owned(),
-                alerted: self.alerted_indices(&entry).next().is_some(),
-            });
         }
 
-        let mut open_ends = self.open_ends.clone();
-        self.files.report(&outsiders, &mut open_ends);
-        self.requests.report(&outsiders, &mut open_ends);
-        for description in strays {
-            open_ends.add_unfollowed(description);
-        }
-        self.configuration.report(&mut open_ends);
+        // If no login was found, a gap at any plausible time could be why.
+        let since = match self.began_micros {
+            u64::MAX => self.roots.since_unix_micros,
+            began => began,
+        };
         Lineage {
             members,
+            others: self.sort_others(outsiders),
+            gaps: self.gaps.after(since),
             alerted_containers: self.alerted_containers.iter().cloned().collect(),
-            open_ends: open_ends.into_list(self.began_micros),
         }
     }
 
-    /// Open ends quote outsiders, and a container's incident may be read by users who can see only
-    /// that container.
-    fn hide_foreign_command(&self, mut outsider: JournalEntry) -> JournalEntry {
-        let containers = &self.alerted_containers;
-        if !containers.is_empty() && !containers.contains(&facts(&outsider).container_id) {
-            "(outside the container)".clone_into(&mut outsider.command_line);
+    /// Returns an assessment without its processes. This looks up each changed file.
+    pub fn effects(&self, table: &[Arc<Process>], deadline: Instant) -> Assessment {
+        Assessment {
+            effects: self
+                .effects
+                .list(table, self.roots.since_unix_micros, deadline),
+            connections: self.logins.outgoing.clone(),
+            found_logins: self.logins.found.clone(),
+            ..Assessment::default()
         }
-        outsider
+    }
+
+    /// Returns whether a kill should include an untracked process by default: it runs a file that
+    /// the attack created, and belongs neither to a login nor to an older service.
+    pub fn should_check(&self, other: &OtherProcess) -> bool {
+        let process = &other.process;
+        let is_unowned = match process.origin.as_deref() {
+            Some(Origin::Job { .. }) => true,
+            _ if process.container.is_some() => false,
+            Some(Origin::Service { .. }) => self.effects.files.is_new_unit(&process.cgroup),
+            Some(_) | None => false,
+        };
+        other.is_confirmed && is_unowned && self.effects.files.runs_created_file(process)
+    }
+
+    fn sort_others(&self, outsiders: Vec<Outsider<'_>>) -> Vec<OtherProcess> {
+        let mut older_programs = HashSet::new();
+        let mut older_commands = HashSet::new();
+        for Outsider {
+            process,
+            attribution,
+            is_fork,
+            ..
+        } in &outsiders
+        {
+            // What the attacked server ran before the first alert may have been the intruder's.
+            let is_servers_command = self.attacked_cgroups.contains(&*process.cgroup)
+                && attribution.relation != Relation::Server
+                && !is_fork;
+            if self.last_exec_micros(process) < self.began_micros && !is_servers_command {
+                older_programs.insert(program(process));
+                older_commands.insert((program(process), &process.arguments));
+            }
+        }
+
+        let mut others = Vec::new();
+        for outsider in outsiders.iter().filter(|outsider| self.is_listed(outsider)) {
+            let Outsider {
+                process,
+                attribution,
+                ..
+            } = outsider;
+            let (suspicion, evidence) = self.weigh(outsider);
+
+            // A worker can change its title, so it's compared without its arguments.
+            let is_repeat = older_commands.contains(&(program(process), &process.arguments))
+                || (outsider.is_fork && older_programs.contains(&program(process)));
+            let is_suspect = matches!(attribution.relation, Relation::Inferred | Relation::Server);
+            let earliest = self.confirmed_micros.map(|time| self.widen(time));
+            others.push(OtherProcess {
+                process: Arc::clone(process),
+                relation: attribution.relation,
+                evidence: evidence.join("; "),
+                is_routine: is_repeat && !is_suspect && !runs_passed_code(process),
+                is_confirmed: is_suspect
+                    || self.attacked_cgroups.contains(&*process.cgroup)
+                    || earliest.is_some_and(|time| self.last_exec_micros(process) >= time),
+                suspicion,
+            });
+        }
+        others.sort_by_key(|other| (other.is_routine, Reverse(other.suspicion)));
+        others
+    }
+
+    fn is_listed(&self, outsider: &Outsider<'_>) -> bool {
+        let Outsider {
+            process,
+            entry,
+            attribution,
+            ..
+        } = outsider;
+        let last_exec = self.last_exec_micros(process);
+        match attribution.relation {
+            Relation::Inferred => true,
+            Relation::Server if self.has_alerted(entry) => true,
+            // It's still the server, unless it has become another program since the first alert.
+            Relation::Server => {
+                let late_exec = self.evidence.late_exec_micros(facts(entry).process);
+                late_exec.is_some_and(|time| time > self.roots.since_unix_micros)
+            }
+            // An intruder can use a service quietly for a long time before the first alert.
+            _ if is_detached(process)
+                && process.virtual_pid != 1
+                && self.may_act_for_intruder(entry) =>
+            {
+                true
+            }
+            Relation::Unrelated
+            | Relation::SessionStartup
+            | Relation::Descendant
+            | Relation::Runtime
+            | Relation::Probe => {
+                last_exec >= self.widen(self.began_micros) && self.reach.contains(entry)
+            }
+        }
+    }
+
+    fn has_alerted(&self, entry: &JournalEntry) -> bool {
+        self.alerted_indices(entry).next().is_some()
+    }
+
+    /// Returns the earliest start time of a process that counts as new.
+    pub(super) fn widen(&self, began_micros: u64) -> u64 {
+        began_micros.saturating_sub(self.lookback_micros() + EXEC_DELAY_MICROS)
+    }
+
+    fn last_exec_micros(&self, process: &Process) -> u64 {
+        let late_exec = self.evidence.late_exec_micros(process_id(process.key));
+        late_exec.unwrap_or(micros(process.started_at))
+    }
+
+    /// Returns how suspicious a process is, and the evidence. Strong evidence outweighs all the rest.
+    fn weigh(&self, outsider: &Outsider<'_>) -> (u8, Vec<String>) {
+        let Outsider {
+            process,
+            entry,
+            attribution,
+            ..
+        } = outsider;
+        let strong = attribution.evidence.as_deref();
+        let is_server = attribution.relation == Relation::Server;
+        let has_alerted = self.has_alerted(entry);
+        let signs = [
+            (strong.is_some(), 16, strong.unwrap_or_default()),
+            (
+                is_server && has_alerted,
+                8,
+                "it is the server, and raised an alert",
+            ),
+            (
+                is_server && !has_alerted,
+                8,
+                "it was the server, but has run another program",
+            ),
+            (
+                self.evidence.follows_request(entry),
+                2,
+                "it started right after the attack used a local service",
+            ),
+            (
+                self.evidence.shares_account(entry),
+                1,
+                "it has the attack's account",
+            ),
+            (
+                self.attacked_cgroups.contains(&*process.cgroup),
+                1,
+                "it runs in the attacked service",
+            ),
+            (runs_passed_code(process) || !process.is_installed, 3, ""),
+            (is_detached(process), 2, ""),
+        ];
+
+        let present = signs.into_iter().filter(|(is_present, ..)| *is_present);
+        let described = present.clone().filter(|(.., text)| !text.is_empty());
+        (
+            present.map(|(_, weight, _)| weight).sum(),
+            described.map(|(.., text)| text.to_owned()).collect(),
+        )
     }
 
     /// Returns the entry that the journal would have for a running process.
@@ -117,35 +295,22 @@ impl Tracer {
             action,
         })
     }
+}
 
-    /// Returns whether a service's process was detached or started during the attack. An intruder
-    /// can send a server many commands, and not all of them alert.
-    fn is_stray(&self, process: &Process, entry: &JournalEntry, servers: &[&Process]) -> bool {
-        let command = process
-            .runtime_command()
-            .filter(|command| command.process == process.key);
-        let is_replaced = command.is_some_and(|command| command.exec_count != process.exec_count);
-        let may_be_hijacked_probe = process.is_probe() && (is_replaced || !process.is_installed);
+fn program(process: &Process) -> (&str, &str, Option<&str>) {
+    (
+        &process.cgroup,
+        &process.exe_path,
+        process.script.as_deref(),
+    )
+}
 
-        // runc exits once it has started a probe, which makes the probe look detached.
-        if process.is_probe() && command.is_some() && !may_be_hijacked_probe {
-            return false;
-        }
-
-        let is_new_command = entry.kind() == Kind::Exec
-            && (facts(entry).default_relation() == Relation::Unrelated || may_be_hijacked_probe)
-            && entry.time_unix_micros >= self.began_micros;
-        let has_running_server = service(process).is_some()
-            && servers
-                .iter()
-                .any(|server| service(server) == service(process));
-        if has_running_server {
-            return is_detached(process) || is_new_command;
-        }
-
-        // The server has exited, tmux has changed the origin, or an exec session alerted.
-        is_detached(process) && process.virtual_pid != 1 && self.may_act_for_intruder(entry)
-    }
+fn runs_passed_code(process: &Process) -> bool {
+    process.is_shell()
+        || matches!(
+            process.code_source(),
+            Some(CodeSource::Inline | CodeSource::Stdin)
+        )
 }
 
 fn is_detached(process: &Process) -> bool {

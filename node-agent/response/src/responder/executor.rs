@@ -302,7 +302,7 @@ impl Executor {
         let has_unseen_members = may_have_forked && !selection.members.iter().all(is_alive);
         let has_live_members = selection.members.iter().any(is_alive);
         let has_leftovers = matches!(request.cause, Cause::User { .. })
-            && (!selection.open_ends.is_empty() || selection.excluded.iter().any(is_alive));
+            && (!selection.caveats.is_empty() || selection.excluded.iter().any(is_alive));
         if !has_live_members && !has_unseen_members && !has_leftovers {
             return Err(Verdict::gone());
         }

@@ -51,7 +51,7 @@ pub(super) struct Operation {
 
     killed: BTreeSet<u32>,
     survivors: Vec<Member>,
-    /// Reasons, other than survivors and open ends, that the target may not have stopped.
+    /// Reasons, other than survivors and caveats, that the target may not have stopped.
     doubts: BTreeSet<String>,
 }
 
@@ -278,7 +278,7 @@ impl Operation {
         }
 
         let selection = &self.request.selection;
-        let open_ends = Vec::from_iter(self.doubts.iter().chain(&selection.open_ends).cloned());
+        let caveats = Vec::from_iter(self.doubts.iter().chain(&selection.caveats).cloned());
         let is_paused = ledger.settle(self.id(), self.survivors.is_empty());
         let has_killed = self.request.action() == Action::Kill
             && (self.container.is_some() || !self.killed.is_empty());
@@ -286,7 +286,7 @@ impl Operation {
             ledger.forget_killed(&self.request.entry.origin, root);
         }
 
-        let outcome = if !self.survivors.is_empty() || !open_ends.is_empty() {
+        let outcome = if !self.survivors.is_empty() || !caveats.is_empty() {
             Outcome::Incomplete
         } else if is_paused || has_killed {
             Outcome::Applied
@@ -301,14 +301,14 @@ impl Operation {
         };
         let leftovers = Leftovers {
             survivors: std::mem::take(&mut self.survivors),
-            open_ends,
+            caveats,
         };
         (Verdict::new(outcome, detail), leftovers)
     }
 }
 
 impl Leftovers {
-    /// Appends the survivors and open ends to a verdict's detail.
+    /// Appends the survivors and caveats to a verdict's detail.
     pub(super) fn append_to(&self, verdict: Verdict) -> Verdict {
         let named = self.survivors.iter().take(SURVIVORS_NAMED_MAX);
         let mut names = Vec::from_iter(named.map(|member| {
@@ -323,7 +323,7 @@ impl Leftovers {
         if !names.is_empty() {
             parts.push(format!("still running: {}", names.join(", ")));
         }
-        parts.extend_from_slice(&self.open_ends);
+        parts.extend_from_slice(&self.caveats);
         Verdict::new(verdict.outcome, parts.join("; "))
     }
 }

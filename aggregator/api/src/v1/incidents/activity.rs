@@ -67,6 +67,16 @@ pub(super) async fn read(
     run_blocking(move || analyze(&origin, stored.entries, &alerts, gaps)).await
 }
 
+/// Returns the incident's stored entries that the user is allowed to see.
+pub(super) async fn entries(
+    api: &Api,
+    principal: &Principal,
+    incident: &Incident,
+) -> Result<Vec<JournalRecord>, ApiError> {
+    let (stored, _) = read_stored(api, principal, incident, &[]).await?;
+    Ok(stored.entries)
+}
+
 /// Returns an incident's stored entries and an explanation of each possible gap.
 async fn read_stored(
     api: &Api,

@@ -10,22 +10,24 @@ use crate::server::endpoint::{Describe, Operation};
 pub(crate) struct Markdown(String);
 
 impl Markdown {
-    pub(super) fn render(
-        details: &rest::IncidentDetails,
-        artifacts: &rest::Artifacts,
-        running: &rest::RunningProcesses,
-    ) -> Self {
-        let mut lines = summary(details, running);
+    pub(super) fn render(details: &rest::IncidentDetails, assessment: &rest::Assessment) -> Self {
+        let mut lines = summary(details, assessment);
         let containers = details.activity.containers.iter();
         let containers =
             containers.map(|container| format!("- {}", escape(&container.describe_with_image())));
         add_section(&mut lines, "Containers", containers.collect());
-        add_section(&mut lines, "Still running", running_lines(running));
-        let caveats = running
-            .caveats()
-            .into_iter()
-            .map(|caveat| format!("- {}", escape(&caveat)));
-        add_section(&mut lines, "Open ends", caveats.collect());
+        if assessment.status != rest::AssessmentStatus::NotApplicable {
+            let note = format!(
+                "Checked at {}. {}",
+                assessment.checked_at,
+                rest::BLIND_SPOTS
+            );
+            add_section(&mut lines, "What is left", vec![note]);
+        }
+        for (title, items) in assessment.sections() {
+            lines.push(format!("\n### {title}\n"));
+            lines.extend(items.iter().map(|item| format!("- {}", escape(item))));
+        }
         add_section(
             &mut lines,
             "Log",
@@ -52,14 +54,6 @@ impl Markdown {
             "Indicators",
             indicator_lines(&activity.indicators),
         );
-        add_section(&mut lines, "Cleanup", cleanup_lines(activity));
-
-        let artifacts = artifacts.artifacts.iter().map(artifact_line).collect();
-        add_section(
-            &mut lines,
-            "Programs, files and addresses in alerts",
-            artifacts,
-        );
         add_section(
             &mut lines,
             "Processes",
@@ -76,7 +70,7 @@ impl Markdown {
 }
 
 /// Returns the report's title and summary list.
-fn summary(details: &rest::IncidentDetails, running: &rest::RunningProcesses) -> Vec<String> {
+fn summary(details: &rest::IncidentDetails, assessment: &rest::Assessment) -> Vec<String> {
     let incident = &details.incident;
     let verdict = match &incident.classification {
         Some(classification) => format!(" as `{classification}`"),
@@ -92,7 +86,7 @@ fn summary(details: &rest::IncidentDetails, running: &rest::RunningProcesses) ->
         format!("# {}\n", escape(&incident.name)),
         format!(
             "{}\n",
-            escape(format!("{} {}", details.summary, running.summary).trim())
+            escape(format!("{} {}", details.summary, assessment.summary).trim())
         ),
         format!("- Priority: {}", escape(&details.describe_priority())),
         format!("- Incident: {}", incident.id),
@@ -183,26 +177,6 @@ fn container_suffix(container: Option<&rest::Container>) -> String {
     })
 }
 
-fn running_lines(running: &rest::RunningProcesses) -> Vec<String> {
-    let mut lines = Vec::new();
-    if running.hosts_checked > 0 {
-        lines.push(format!(
-            "Processes at {}: {}\n",
-            running.checked_at, running.total
-        ));
-    }
-
-    for process in &running.processes {
-        let details = process.details().join(", ");
-        lines.push(format!(
-            "- {} ({})",
-            escape(&process.command),
-            escape(&details)
-        ));
-    }
-    lines
-}
-
 fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
     let notable = indicators.iter().filter(|indicator| !indicator.routine);
     notable
@@ -215,24 +189,6 @@ fn indicator_lines(indicators: &[rest::Indicator]) -> Vec<String> {
             )
         })
         .collect()
-}
-
-fn cleanup_lines(activity: &rest::Activity) -> Vec<String> {
-    let mut lines = Vec::from_iter(activity.cleanup.iter().map(cleanup_line));
-    if activity.cleanup_omitted > 0 {
-        lines.push(format!("- and {} more", activity.cleanup_omitted));
-    }
-    lines
-}
-
-fn cleanup_line(file: &rest::CleanupItem) -> String {
-    format!(
-        "- {} {} {}, by {}",
-        file.kind,
-        escape(&file.path),
-        escape(&file.location()),
-        escape(&file.command)
-    )
 }
 
 fn log_line(entry: &rest::LogEntry) -> String {
@@ -267,39 +223,6 @@ fn related_lines(details: &rest::IncidentDetails) -> Vec<String> {
         lines.push(format!("- and {more} more"));
     }
     lines
-}
-
-/// Formats an artifact as a list item that shows when it was first seen and where else it appears.
-fn artifact_line(artifact: &rest::Artifact) -> String {
-    let written = if artifact.written { "written " } else { "" };
-    let since = if artifact.new {
-        "not seen in earlier alerts".to_owned()
-    } else {
-        format!("first seen in an alert at {}", artifact.first_seen)
-    };
-
-    let mut locations = Vec::new();
-    if artifact.other_hosts > 0 {
-        let names = escape(&artifact.other_hostnames.join(", "));
-        locations.push(format!("other hosts: {} ({names})", artifact.other_hosts));
-    }
-    if artifact.other_workloads > 0 {
-        let names = escape(&artifact.other_workload_names.join(", "));
-        locations.push(format!(
-            "other workloads: {} ({names})",
-            artifact.other_workloads
-        ));
-    }
-    if locations.is_empty() {
-        locations.push("no alerts elsewhere".to_owned());
-    }
-
-    format!(
-        "- {written}{} {}: {since}, {}",
-        artifact.kind,
-        escape(&artifact.value),
-        locations.join(", ")
-    )
 }
 
 /// Returns the process tree as a nested list. Each parent must come before its children.

@@ -2,7 +2,7 @@
 
 mod activity;
 mod advice;
-mod artifacts;
+mod assessment;
 mod decisions;
 mod leads;
 mod log;
@@ -10,7 +10,6 @@ mod markdown;
 mod related;
 mod report;
 mod responses;
-mod running;
 mod silenced;
 pub(crate) mod watches;
 
@@ -21,15 +20,15 @@ use axum::extract::State;
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tiercel_alert::IncidentGroupKey;
-use tiercel_investigation::artifacts::Kind as ArtifactKind;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
+use self::assessment::Survey;
 pub(crate) use self::decisions::{propose_silence, triage};
 pub(crate) use self::leads::{flag_entry, read_excerpt, search_activity};
 use self::markdown::Markdown;
 use self::report::Report;
-pub(crate) use self::responses::{respond, undo};
+pub(crate) use self::responses::{kill, respond, undo};
 use crate::auth::Principal;
 use crate::resources::incidents;
 use crate::server::consistency::Consistency;
@@ -179,38 +178,17 @@ pub(crate) async fn show(
     Ok(Json(report.details(&api, &principal, with_activity).await?))
 }
 
-#[derive(Debug, Deserialize, JsonSchema)]
-pub(crate) struct ArtifactsQuery {
-    /// Only artifacts of this kind. `program` is the fastest to look up.
-    #[schemars(extend("enum" = ["program", "file", "address"]))]
-    kind: Option<ArtifactKind>,
-}
-
-/// Lists an incident's programs, files and addresses, including whether each is new and where else
-/// it has been seen.
-pub(crate) async fn list_artifacts(
-    State(api): State<Arc<Api>>,
-    principal: Principal,
-    Path(id): Path<String>,
-    UrlQuery(parameters): UrlQuery<ArtifactsQuery>,
-    UrlQuery(consistency): UrlQuery<Consistency>,
-) -> Result<Json<rest::Artifacts>, ApiError> {
-    consistency.wait(&api).await?;
-    let report = Report::read(&api, &principal, &id).await?;
-    let artifacts = artifacts::find(&api, principal.filter()?, &report, parameters.kind).await?;
-    Ok(Json(artifacts))
-}
-
-/// Lists the processes in an incident's lineage that are still running, by querying the agents.
-pub(crate) async fn list_processes(
+/// Asks the agents what is left of the attack that an incident belongs to.
+pub(crate) async fn assess(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
     UrlQuery(consistency): UrlQuery<Consistency>,
-) -> Result<Json<rest::RunningProcesses>, ApiError> {
+) -> Result<Json<rest::Assessment>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    Ok(Json(report.running_processes(&api, &principal).await?))
+    let survey = Survey::take(&api, &principal, &report).await?;
+    Ok(Json(survey.describe(&api)))
 }
 
 /// Exports an incident as Markdown for use in a ticket.
@@ -222,9 +200,8 @@ pub(crate) async fn export(
 ) -> Result<Markdown, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let artifacts = artifacts::find(&api, principal.filter()?, &report, None).await?;
-    let running = report.running_processes(&api, &principal).await?;
+    let survey = Survey::take(&api, &principal, &report).await?;
     let with_activity = true;
     let details = report.details(&api, &principal, with_activity).await?;
-    Ok(Markdown::render(&details, &artifacts, &running))
+    Ok(Markdown::render(&details, &survey.describe(&api)))
 }

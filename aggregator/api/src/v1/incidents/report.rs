@@ -12,7 +12,7 @@ use tiercel_proto::AlertId;
 use tiercel_rest as rest;
 use tiercel_state::{Incident, UnixMillis};
 
-use super::{activity, advice, log, related, running, silenced};
+use super::{activity, advice, log, related, silenced};
 use crate::auth::Principal;
 use crate::resources::{alerts, incidents, process_tree, search};
 use crate::{Api, ApiError};
@@ -186,20 +186,11 @@ impl Report {
         })
     }
 
-    /// Queries the incident's agents for processes in its lineage that are still running.
-    pub(super) async fn running_processes(
-        &self,
-        api: &Api,
-        principal: &Principal,
-    ) -> Result<rest::RunningProcesses, ApiError> {
+    /// Returns the alerts that identify the incident's processes and hosts, and whether those are all.
+    pub(super) async fn alerts(&self, api: &Api) -> Result<(Vec<IncidentAlert>, bool), ApiError> {
         let repeats = self.read_repeats(api).await?;
-        let alerts_complete = self.incomplete_reason.is_none() && repeats.next_cursor.is_none();
-        running::find(api, principal, &self.own_alerts(&repeats), alerts_complete).await
-    }
-
-    /// Returns the alerts that identify the incident's processes and hosts.
-    pub(super) async fn alerts(&self, api: &Api) -> Result<Vec<IncidentAlert>, ApiError> {
-        Ok(self.own_alerts(&self.read_repeats(api).await?))
+        let is_complete = self.incomplete_reason.is_none() && repeats.next_cursor.is_none();
+        Ok((self.own_alerts(&repeats), is_complete))
     }
 
     /// Loads the incident's oldest [`REPEATS_MAX`] alerts, because each repeat of a finding can

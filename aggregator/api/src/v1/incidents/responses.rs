@@ -3,18 +3,21 @@
 //! The cluster sends the roots of the alerts that the user can see. The node finds the target among
 //! their processes, and decides whether the action is allowed.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use axum::extract::State;
-use tiercel_investigation::lineage;
+use futures::future::join_all;
+use tiercel_investigation::assessment::parse_process_id;
+use tiercel_investigation::attack::Site;
 use tiercel_proto::response::{Action, Outcome, Target};
 use tiercel_proto::v1::{self, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{Change, UserAction};
 
+use super::assessment::{Survey, ask, enum_name, read_attack};
 use super::report::Report;
-use super::running;
 use crate::auth::Principal;
 use crate::resources::activity::{failure_reason, scope_error};
 use crate::resources::audit::apply_user_action;
@@ -29,6 +32,7 @@ const TIMEOUT: Duration = Duration::from_secs(26);
 /// audit log entry.
 const REASON_BYTES_MAX: usize = 400;
 const REQUEST_ID_BYTES_MAX: usize = 64;
+const PREVIEWED_MAX: usize = 1_000;
 
 /// Kills, pauses, isolates or collects evidence from a target within an incident. A
 /// rejection by the node is returned as a result, not an error.
@@ -55,15 +59,11 @@ pub(crate) async fn respond(
             )
         })?;
     let id = request_id(body.request_id)?;
-    if !body.preview && body.reason.trim().is_empty() {
-        return Err(ApiError::invalid_parameter(
-            "reason",
-            "must not be empty",
-            "explain why you are taking this action",
-        ));
+    if !body.preview {
+        require_reason(&body.reason)?;
     }
 
-    let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
+    let host = Host::query(&api, &principal, &incident, &body.hostname, pid).await?;
     let requester = host.requester(&principal, body.reason)?;
     if body
         .extends
@@ -93,21 +93,146 @@ pub(crate) async fn respond(
     }
 
     let request = v1::Respond {
-        id,
-        ticket: host
-            .running
-            .response
-            .as_ref()
-            .and_then(|capabilities| capabilities.ticket),
-        action: action.into(),
-        target: target.into(),
         pid,
         started_boot_nanos,
-        requester: Some(requester),
         is_preview: body.preview,
-        roots: Some(host.roots.clone()),
+        ..host.request(id, action, target, requester)
     };
-    host.send(&api, agent_request::Kind::Respond(request)).await
+    host.send(&api, agent_request::Kind::Respond(request))
+        .await
+        .map(Json)
+}
+
+/// Kills the checked processes of an incident's assessment on all of their hosts. Each node decides
+/// what it allows.
+pub(crate) async fn kill(
+    State(api): State<Arc<Api>>,
+    principal: Principal,
+    Path(incident): Path<String>,
+    Json(body): Json<rest::NewKill>,
+) -> Result<Json<rest::KillResult>, ApiError> {
+    let id = request_id(body.request_id)?;
+    require_reason(&body.reason)?;
+    check_scope(&principal)?;
+    let report = Report::read(&api, &principal, &incident).await?;
+    let survey = Survey::take(&api, &principal, &report).await?;
+    let mut choices = choices_by_host(survey.restrict(&api, body.processes))?;
+
+    let mut requests = Vec::new();
+    for (index, (site, answer)) in survey.reached().enumerate() {
+        let Some(previewed) = choices.get(&*site.agent) else {
+            continue;
+        };
+        let host = Host::new(&principal, site, answer.clone());
+        let mut requester = host.requester(&principal, body.reason.clone())?;
+        if site.is_login() {
+            // The node opens an incident for the login, and can only write to that one.
+            requester.incident.clear();
+        }
+
+        let checked = previewed
+            .iter()
+            .filter(|process| process.is_checked)
+            .count();
+        let object = format!("{checked} processes on {}, request {id}", host.name);
+        let before = format!("incident {}", host.incident_id);
+        let change = Change::new("respond with kill", object, before, &requester.note);
+        apply_user_action(&api, &principal, UserAction::AuditOnce(change)).await?;
+
+        let request = v1::Respond {
+            previewed: previewed.clone(),
+            ..host.request(
+                format!("{id}-{index}"),
+                Action::Kill,
+                Target::Lineage,
+                requester,
+            )
+        };
+        requests.push((host, request));
+    }
+
+    let api = &api;
+    let mut hosts = join_all(requests.into_iter().map(|(host, request)| async move {
+        let response = host.send(api, agent_request::Kind::Respond(request)).await;
+        rest::HostKill {
+            hostname: host.name,
+            response: response.unwrap_or_else(|error| failure(error.to_string())),
+        }
+    }))
+    .await;
+    choices.retain(|name, _| !hosts.iter().any(|host| host.hostname == *name));
+    hosts.extend(choices.into_keys().map(|hostname| rest::HostKill {
+        hostname,
+        response: failure("the host couldn't be checked, so nothing was killed".to_owned()),
+    }));
+
+    let survey = Survey::take(api, &principal, &report).await?;
+    let summary = survey.describe(api).summary;
+    Ok(Json(rest::KillResult { hosts, summary }))
+}
+
+/// Returns the choices for each host that has a checked process.
+fn choices_by_host(
+    processes: Vec<rest::PreviewedProcess>,
+) -> Result<BTreeMap<String, Vec<v1::PreviewedProcess>>, ApiError> {
+    let invalid = |reason: &str| {
+        ApiError::invalid_parameter(
+            "processes",
+            reason,
+            "use the processes of the incident's assessment",
+        )
+    };
+
+    let mut by_host: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for process in processes {
+        let (pid, started_boot_nanos) =
+            parse_process_id(&process.id).ok_or_else(|| invalid("invalid ID"))?;
+        let choices = by_host.entry(process.hostname).or_default();
+        choices.push(v1::PreviewedProcess {
+            pid,
+            started_boot_nanos,
+            is_checked: process.checked,
+        });
+        if choices.len() > PREVIEWED_MAX {
+            return Err(invalid("too many on one host"));
+        }
+    }
+    by_host.retain(|_, choices| choices.iter().any(|process| process.is_checked));
+    if by_host.is_empty() {
+        return Err(invalid("none is checked"));
+    }
+    Ok(by_host)
+}
+
+fn failure(text: String) -> rest::ResponseResult {
+    rest::ResponseResult {
+        result: rest::ResponseOutcome::Failed,
+        text,
+        ..rest::ResponseResult::default()
+    }
+}
+
+fn require_reason(reason: &str) -> Result<(), ApiError> {
+    if reason.trim().is_empty() {
+        let hint = "explain why you are taking this action";
+        return Err(ApiError::invalid_parameter(
+            "reason",
+            "must not be empty",
+            hint,
+        ));
+    }
+    Ok(())
+}
+
+fn check_scope(principal: &Principal) -> Result<(), ApiError> {
+    scope_error(principal.scope()?.as_ref()).map_or(Ok(()), |reason| {
+        Err(ApiError::Forbidden {
+            message: format!("you cannot take response actions: {reason}"),
+            hint:
+                "ask an admin for a scope based on hostname, k8s.ns.name, k8s.pod.name or origin.*"
+                    .to_owned(),
+        })
+    })
 }
 
 /// Undoes a pause or isolate action that was taken against an incident's origin.
@@ -117,7 +242,7 @@ pub(crate) async fn undo(
     Path(incident): Path<String>,
     Json(body): Json<rest::UndoRequest>,
 ) -> Result<Json<rest::ResponseResult>, ApiError> {
-    let host = Host::query(&api, &principal, &incident, &body.hostname).await?;
+    let host = Host::query(&api, &principal, &incident, &body.hostname, 0).await?;
     let requester = host.requester(&principal, body.reason)?;
 
     let Some(active) = host.active_action(&body.id) else {
@@ -128,7 +253,7 @@ pub(crate) async fn undo(
     let before = format!(
         "incident {}: {} {}",
         host.incident_id,
-        running::enum_name::<Action>(active.action),
+        enum_name::<Action>(active.action),
         active.target.clone().unwrap_or_default().description
     );
     let change = Change::new("undo response", object, before, &requester.note);
@@ -138,7 +263,9 @@ pub(crate) async fn undo(
         id: body.id,
         requester: Some(requester),
     };
-    host.send(&api, agent_request::Kind::Undo(request)).await
+    host.send(&api, agent_request::Kind::Undo(request))
+        .await
+        .map(Json)
 }
 
 fn no_longer_active() -> Json<rest::ResponseResult> {
@@ -153,7 +280,7 @@ fn no_longer_active() -> Json<rest::ResponseResult> {
 fn parse_process(id: Option<&str>, target: Target) -> Option<(u32, u64)> {
     let id = id.unwrap_or("0");
     let bare_pid = id.parse::<u32>().ok().filter(|_| target != Target::Process);
-    running::parse_process_id(id).or(bare_pid.map(|pid| (pid, 0)))
+    parse_process_id(id).or(bare_pid.map(|pid| (pid, 0)))
 }
 
 fn request_id(provided: Option<String>) -> Result<String, ApiError> {
@@ -177,57 +304,71 @@ struct Host {
     name: String,
     incident_id: String,
     roots: v1::LineageRoots,
-    running: v1::RunningProcesses,
+    running: v1::Assessment,
     has_scope: bool,
 }
 
 impl Host {
-    /// Queries an agent for the incident's running processes.
+    /// Queries an agent for the incident's running processes. `pid` is one of them, or zero.
     async fn query(
         api: &Api,
         principal: &Principal,
         incident: &str,
         name: &str,
+        pid: u32,
     ) -> Result<Self, ApiError> {
-        if let Some(reason) = scope_error(principal.scope()?.as_ref()) {
-            return Err(ApiError::Forbidden {
-                message: format!("you cannot take response actions: {reason}"),
-                hint: "ask an admin for a scope based on hostname, k8s.ns.name, k8s.pod.name or \
-                     origin.*"
-                    .to_owned(),
-            });
-        }
-
+        check_scope(principal)?;
         let report = Report::read(api, principal, incident).await?;
-        let alerts = report.alerts(api).await?;
-        let host_alerts = alerts
-            .iter()
-            .filter(|alert| alert.has_journaled_process() && *alert.sender.name == *name);
-        let host_alerts = Vec::from_iter(host_alerts);
-        if host_alerts.is_empty() {
-            return Err(ApiError::invalid_parameter(
+        let attack = read_attack(api, principal, &report).await?;
+
+        // Several of a group's incidents can be on the same host.
+        let mut first = None;
+        for site in attack.sites.iter().filter(|site| *site.agent == *name) {
+            let answer = ask(api, site).await;
+            let answer = answer
+                .map_err(|reason| agent_error(name, &reason, "no action was taken; try again"))?;
+            let host = Self::new(principal, site, answer);
+            if pid == 0 || host.visible_process(pid).is_some() {
+                return Ok(host);
+            }
+            first.get_or_insert(host);
+        }
+        first.ok_or_else(|| {
+            ApiError::invalid_parameter(
                 "hostname",
                 "the incident has no alerts from this host",
                 "specify one of the incident's agents",
-            ));
-        }
+            )
+        })
+    }
 
-        let response = running::query_agent(api, name, &host_alerts).await;
-        let Some(agent_response::Kind::RunningProcesses(running)) = response else {
-            return Err(agent_error(
-                api,
-                name,
-                response,
-                "no action was taken; try again",
-            ));
-        };
-        Ok(Self {
-            name: name.to_owned(),
-            incident_id: report.incident.id.to_string(),
-            roots: lineage::roots(&host_alerts),
+    fn new(principal: &Principal, site: &Site, running: v1::Assessment) -> Self {
+        Self {
+            name: site.agent.to_string(),
+            incident_id: site.incident.to_string(),
+            roots: site.roots.clone(),
             running,
             has_scope: !principal.access.scope.is_empty(),
-        })
+        }
+    }
+
+    fn request(
+        &self,
+        id: String,
+        action: Action,
+        target: Target,
+        requester: v1::Requester,
+    ) -> v1::Respond {
+        let capabilities = self.running.response.as_ref();
+        v1::Respond {
+            id,
+            ticket: capabilities.and_then(|capabilities| capabilities.ticket),
+            action: action.into(),
+            target: target.into(),
+            requester: Some(requester),
+            roots: Some(self.roots.clone()),
+            ..v1::Respond::default()
+        }
     }
 
     fn requester(&self, principal: &Principal, reason: String) -> Result<v1::Requester, ApiError> {
@@ -249,7 +390,7 @@ impl Host {
 
     fn visible_process(&self, pid: u32) -> Option<&v1::RunningProcess> {
         self.running
-            .processes
+            .tracked
             .iter()
             .find(|process| process.pid == pid)
     }
@@ -264,7 +405,6 @@ impl Host {
             } else {
                 process.command_line
             },
-            handoff: Some(process.handoff).filter(|reason| !reason.is_empty()),
         };
         processes.into_iter().map(describe).collect()
     }
@@ -273,7 +413,7 @@ impl Host {
         &self,
         api: &Api,
         request: agent_request::Kind,
-    ) -> Result<Json<rest::ResponseResult>, ApiError> {
+    ) -> Result<rest::ResponseResult, ApiError> {
         let mut responses = api
             .agents
             .query(vec![self.name.clone()], request, TIMEOUT)
@@ -281,32 +421,28 @@ impl Host {
         let response = responses.remove(&self.name);
         let Some(agent_response::Kind::ResponseResult(result)) = response else {
             let hint = "check the incident log to see whether the node took action";
-            return Err(agent_error(api, &self.name, response, hint));
+            return Err(agent_error(
+                &self.name,
+                &failure_reason(api, &self.name, response),
+                hint,
+            ));
         };
 
-        Ok(Json(rest::ResponseResult {
-            result: running::enum_name::<Outcome>(result.outcome).into(),
+        Ok(rest::ResponseResult {
+            result: enum_name::<Outcome>(result.outcome).into(),
             text: result.text,
             affected: self.describe_processes(result.affected),
             survivors: self.describe_processes(result.survivors),
-            open_ends: result.open_ends,
+            caveats: result.caveats,
             processes: result.processes,
             warning: Some(result.warning).filter(|warning| !warning.is_empty()),
-        }))
+        })
     }
 }
 
-fn agent_error(
-    api: &Api,
-    host: &str,
-    response: Option<agent_response::Kind>,
-    hint: &str,
-) -> ApiError {
+fn agent_error(host: &str, reason: &str, hint: &str) -> ApiError {
     ApiError::Rejected {
-        message: format!(
-            "no result from {host}: {}",
-            failure_reason(api, host, response)
-        ),
+        message: format!("no result from {host}: {reason}"),
         hint: hint.to_owned(),
     }
 }

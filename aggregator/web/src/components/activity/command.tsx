@@ -30,7 +30,7 @@ export function CommandDetails({ command, annotations }: Props) {
         <TruncatedText text={command.command} title={command.program} />{" "}
         <span class="dim">{sanitize(notes.filter(Boolean).join(" · "))}</span>
       </p>
-      {command.handoff && <p class="effects handoff">{sanitize(command.handoff)}</p>}
+      {command.evidence && <p class="effects inferred">inferred: {sanitize(command.evidence)}</p>}
       <Effects command={command} />
     </>
   );

@@ -68,10 +68,12 @@ export function useDecisionKeys(subject: Subject | null) {
 }
 
 /**
- * The triage buttons, which all require the `acknowledge` permission. `hasOpen` is true if any of
- * the incidents is open.
+ * The triage buttons, which all require the `acknowledge` permission. `statuses` has the status of
+ * each incident.
  */
-export function DecisionButtons({ subject, hasOpen }: { subject: Subject; hasOpen: boolean }) {
+export function DecisionButtons({ subject, statuses }: { subject: Subject; statuses: string[] }) {
+  const hasOpen = statuses.includes("open");
+  const isAcknowledged = statuses.every((status) => status === "acknowledged");
   const deniedReason = missingPermission("acknowledge");
   const permissionProps = { disabled: deniedReason !== undefined, title: deniedReason };
   const countSuffix = subject.incidents.length > 1 ? ` ${subject.incidents.length}` : "";
@@ -93,7 +95,8 @@ export function DecisionButtons({ subject, hasOpen }: { subject: Subject; hasOpe
           {...permissionProps}
           onClick={() => decide(subject, { action: "reopen" })}
         >
-          Reopen{countSuffix}
+          {isAcknowledged ? "Unacknowledge" : "Reopen"}
+          {countSuffix}
         </button>
       )}
       <button type="button" {...permissionProps} onClick={() => openDialog("resolve", subject)}>

@@ -15,16 +15,16 @@ import { can } from "../../api/session";
 import type { Classification } from "../../api/types";
 import { count, plural, sanitize } from "../../format";
 import { DecisionDialog, NOTE_LENGTH_MAX } from "./dialog";
+import { Leftovers } from "./leftovers";
 import { type SilenceDraft, SilenceOffer } from "./silence-offer";
-import { StillRunning } from "./still-running";
 import { DECISIONS_PATH, decisionRequest, type Subject } from "./subject";
 import { loadUnseenFindings, type UnseenFindings, UnseenFindingsNotice } from "./unseen-findings";
 import { startWatches, useWatchOffer, WatchOffer } from "./watch-offer";
 
 const RESOLUTIONS = [
   ["true_positive", "Confirmed attack", "The attack is over and has been cleaned up."],
-  ["benign", "Expected this time", "Alert me if it happens again."],
-  ["silence", "This is expected", "Silence this activity from this origin."],
+  ["benign", "Not an attack", "Alert me if it happens again."],
+  ["silence", "Stop alerting on this", "Silence this activity from this origin."],
 ] as const;
 
 type Resolution = (typeof RESOLUTIONS)[number][0];
@@ -73,7 +73,7 @@ export function ResolveDialog(props: { subject: Subject; onClose: () => void }) 
       onClose={props.onClose}
     >
       {unseen && <UnseenFindingsNotice unseen={unseen} />}
-      <StillRunning subject={subject} />
+      <Leftovers subject={subject} />
       <p class="field quiet">
         Resolving doesn't suppress future alerts. The next unsilenced alert opens a new incident.
         {omittedCount > 0 &&

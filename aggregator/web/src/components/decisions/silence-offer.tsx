@@ -1,4 +1,4 @@
-/** The "This is expected" form, which proposes a silence scoped to the incidents' origin. */
+/** The "Stop alerting on this" form, which proposes a silence scoped to the incidents' origin. */
 import { useLayoutEffect, useState } from "preact/hooks";
 import { errorMessage, query, request, toSentence } from "../../api/client";
 import { useData } from "../../api/data";

@@ -1,6 +1,7 @@
 /** The active watches, either for one incident or for all of them. */
 import { change, query } from "../../api/client";
 import { useData } from "../../api/data";
+import { isClosed } from "../../api/incidents";
 import { can } from "../../api/session";
 import type { Incident, Watches } from "../../api/types";
 import { sanitize, shortTime } from "../../format";
@@ -13,7 +14,10 @@ const REFRESH_MS = 60_000;
 export function WatchList({ incident }: { incident?: Incident }) {
   const all = useData<Watches>("/v1/watches", REFRESH_MS).value?.watches ?? [];
   const watches = all.filter((watch) => !incident || watch.incident === incident.id);
-  const canStart = incident?.classification === "true_positive" && can("acknowledge");
+  const canStart =
+    incident &&
+    (!isClosed(incident) || incident.classification === "true_positive") &&
+    can("acknowledge");
   if (watches.length === 0 && !canStart) return null;
 
   return (

@@ -1,13 +1,9 @@
-/** The page for one incident: its origin, timeline, artifacts and triage status. */
+/** The page for one incident: its origin, timeline, what is left and triage status. */
 import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
-import { type Data, useData } from "../../api/data";
-import type {
-  Artifacts as ArtifactsType,
-  IncidentDetails,
-  RunningProcesses,
-} from "../../api/types";
+import { useData } from "../../api/data";
+import type { Assessment, IncidentDetails } from "../../api/types";
 import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
 import { subjectFromIncidents } from "../../components/decisions/subject";
 import { WatchList } from "../../components/decisions/watch-list";
@@ -16,17 +12,16 @@ import { ProcessTree } from "../../components/process-tree";
 import { Loader, Notice } from "../../components/states";
 import { plural, sanitize } from "../../format";
 import { alertsHref, href, navigate, path } from "../../url";
-import { Artifacts, useArtifacts } from "./artifacts";
-import { Cleanup, Indicators } from "./indicators";
+import { Indicators } from "./indicators";
 import { Related } from "./related";
-import { Running } from "./running";
 import { Lead, Summary } from "./summary";
 import { IncidentTimeline } from "./timeline";
+import { WhatIsLeft } from "./what-is-left";
 import "./incident.css";
 
 const REFRESH_MS = 10_000;
 /** Longer, because each check makes the agents read their journals. */
-const RUNNING_REFRESH_MS = 30_000;
+const ASSESSMENT_REFRESH_MS = 30_000;
 
 const COLLAPSED_ADVICE_MAX = 2;
 
@@ -38,7 +33,6 @@ export function IncidentPage() {
 
 function IncidentLoader({ id }: { id: string }) {
   const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
-  const artifacts = useArtifacts(id, details.value?.timeline.length);
 
   // If the incident no longer exists, redirect to its first alert, which normally has the same ID
   // and may still be in the history.
@@ -49,24 +43,17 @@ function IncidentLoader({ id }: { id: string }) {
   return (
     <main class="incident page">
       <Loader data={details} rows={10}>
-        {(value) => <Report details={value} artifacts={artifacts} />}
+        {(value) => <Report details={value} />}
       </Loader>
     </main>
   );
 }
 
-function Report({
-  details,
-  artifacts,
-}: {
-  details: IncidentDetails;
-  artifacts: Data<ArtifactsType>;
-}) {
+function Report({ details }: { details: IncidentDetails }) {
   const { incident, related, advice, activity, tree, missing } = details;
-  const hasMultipleHosts = incident.hostnames.length > 1;
-  const running = useData<RunningProcesses>(
-    `/v1/incidents/${incident.id}/processes`,
-    RUNNING_REFRESH_MS,
+  const assessment = useData<Assessment>(
+    `/v1/incidents/${incident.id}/assessment`,
+    ASSESSMENT_REFRESH_MS,
   );
   const hasSecondColumn = [tree.processes, related, advice, activity.indicators].some(
     (list) => list.length > 0,
@@ -89,14 +76,11 @@ function Report({
             <span class="priority">{incident.priority} priority</span> {sanitize(incident.name)}
           </h1>
           <div class="end buttons">
-            <DecisionButtons
-              subject={subject}
-              hasOpen={incidents.some(({ status }) => status === "open")}
-            />
+            <DecisionButtons subject={subject} statuses={incidents.map(({ status }) => status)} />
             <ExportMenu incident={incident} />
           </div>
         </div>
-        <Lead summary={details.summary} running={running} />
+        <Lead summary={details.summary} assessment={assessment} />
         <Summary details={details} subject={subject} />
       </header>
       {missing && (
@@ -106,10 +90,9 @@ function Report({
       )}
       <div class={hasSecondColumn ? "report" : ""}>
         <div>
-          <Running
+          <WhatIsLeft
             id={incident.id}
-            data={running}
-            hasMultipleHosts={hasMultipleHosts}
+            data={assessment}
             isExecSession={incident.origin.kind === "exec"}
           />
           <WatchList incident={incident} />
@@ -129,14 +112,8 @@ function Report({
               {sanitize(gap)}
             </p>
           ))}
-          <Artifacts incident={incident} data={artifacts} />
         </div>
         <div class="evidence">
-          <Cleanup
-            files={activity.cleanup}
-            omitted={activity.cleanup_omitted}
-            hasMultipleHosts={hasMultipleHosts}
-          />
           <Indicators indicators={activity.indicators} />
           {tree.processes.length > 0 && (
             <section class="processes">

@@ -1,27 +1,12 @@
-/** The Indicators section, with its fleet-wide journal search, and the Cleanup section. */
+/** The Indicators section, with its fleet-wide journal search. */
 import { useState } from "preact/hooks";
-import { inContainer, postActivity, type Reply } from "../../api/activity";
+import { postActivity, type Reply } from "../../api/activity";
 import { can, missingPermission } from "../../api/session";
-import type { ActivitySearch, CleanupItem, Indicator } from "../../api/types";
+import type { ActivitySearch, Indicator } from "../../api/types";
 import { JournalResults } from "../../components/activity/journal-results";
 import { plural, sanitize, sent } from "../../format";
 
 const INDICATOR_LABELS = { hash: "SHA-256", url: "URL", domain: "Domain", address: "Address" };
-
-const COLLAPSED_OTHER_FILES_MAX = 3;
-
-const FILE_LABELS = {
-  key: "SSH key",
-  job: "Job",
-  unit: "Unit",
-  account: "Account",
-  startup: "Startup",
-  program: "Program",
-  secret: "Secret",
-  config: "Config",
-  copy: "Secret copy",
-  other: "File",
-};
 
 /** Indicators common to every host, such as the hash of `cat`, are collapsed by default. */
 export function Indicators({ indicators }: { indicators: Indicator[] }) {
@@ -88,52 +73,5 @@ function IndicatorRow({ indicator }: { indicator: Indicator }) {
         <div role="status">{reply && <JournalResults reply={reply} />}</div>
       </dd>
     </div>
-  );
-}
-
-/** Lists the files written and the secrets read during the incident. */
-export function Cleanup({
-  files,
-  omitted,
-  hasMultipleHosts,
-}: {
-  files: CleanupItem[];
-  omitted: number;
-  hasMultipleHosts: boolean;
-}) {
-  const [isExpanded, setExpanded] = useState(false);
-  if (files.length === 0) return null;
-
-  const specific = files.filter(({ kind }) => kind !== "other");
-  const shown = isExpanded ? files : files.slice(0, specific.length + COLLAPSED_OTHER_FILES_MAX);
-
-  return (
-    <section class="cleanup labeled">
-      <h2>
-        Cleanup <span class="dim">based on recorded activity</span>
-      </h2>
-      <dl>
-        {shown.map(({ kind, path, hostname, container, command }) => (
-          <div key={`${kind} ${hostname} ${inContainer(container)} ${path}`}>
-            <dt>{FILE_LABELS[kind]}</dt>
-            <dd>
-              <code>{sanitize(path)}</code>{" "}
-              <span class="dim" title={sanitize(command)}>
-                {kind === "secret" ? "read" : "written"} by {sanitize(command.split(" ")[0] ?? "")}
-                {container && ` ${sanitize(inContainer(container))}`}
-                {hasMultipleHosts && !container?.pod && ` on ${sanitize(hostname)}`}
-              </span>
-            </dd>
-          </div>
-        ))}
-      </dl>
-      {shown.length < files.length ? (
-        <button type="button" class="link" onClick={() => setExpanded(true)}>
-          Show {plural(files.length - shown.length, "more file")}
-        </button>
-      ) : (
-        omitted > 0 && <p class="dim">{plural(omitted, "more file")} not listed</p>
-      )}
-    </section>
   );
 }

@@ -22,7 +22,7 @@ const ACTIONS: Record<ResponseAction, [string, string, ResponseTarget[]]> = {
   collect: ["Collect", "Copies the program to a directory on the host.", ["process"]],
   isolate: ["Isolate", "Blocks network access until undone or expired.", ["container"]],
   pause: ["Pause", "Freezes all processes until undone or expired.", ["container", "login"]],
-  kill: ["Kill", "This cannot be undone.", ["process", "container", "login", "lineage"]],
+  kill: ["Kill", "This cannot be undone.", ["process", "container", "login"]],
 };
 
 /** A response action awaiting confirmation. */
@@ -40,7 +40,7 @@ interface ButtonsProps {
   onSelect: (pending: PendingAction) => void;
 }
 
-function permission() {
+export function permission() {
   return { disabled: !can("respond"), title: missingPermission("respond") };
 }
 
@@ -76,41 +76,28 @@ export function ResponseButtons({ process, ...props }: ButtonsProps & { process:
   );
 }
 
-/** The buttons for a host's lineage, login and containers. */
+/** The buttons for a host's login and containers. */
 export function HostButtons({
   host,
   showHost,
   isExecSession,
   onSelect,
 }: ButtonsProps & { showHost: boolean; isExecSession: boolean }) {
-  if (host.targets.length === 0 || host.actions.every((action) => action === "collect"))
-    return null;
-  const lineage = host.targets.find(({ kind }) => kind === "lineage");
+  const targets = host.targets.filter(({ kind }) => kind !== "lineage");
+  if (targets.length === 0 || host.actions.every((action) => action === "collect")) return null;
   const loginLabel = isExecSession ? "Session only" : "Login only";
 
   return (
     <p class="host-buttons">
       {showHost && <b>{sanitize(host.hostname)}</b>}
-      {lineage && host.actions.includes("kill") && (
-        <button
-          type="button"
-          class="main"
-          {...permission()}
-          onClick={() => onSelect({ action: "kill", label: "Kill all", target: lineage, host })}
-        >
-          Kill all…
-        </button>
-      )}
-      {host.targets
-        .filter((target) => target !== lineage)
-        .map((target) => (
-          <span key={target.process ?? target.kind}>
-            <span class="dim">
-              {target.kind === "login" ? loginLabel : sanitize(target.description)}:
-            </span>
-            <TargetButtons target={target} host={host} onSelect={onSelect} />
+      {targets.map((target) => (
+        <span key={target.process ?? target.kind}>
+          <span class="dim">
+            {target.kind === "login" ? loginLabel : sanitize(target.description)}:
           </span>
-        ))}
+          <TargetButtons target={target} host={host} onSelect={onSelect} />
+        </span>
+      ))}
     </p>
   );
 }
@@ -131,8 +118,7 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
   const [isSending, setSending] = useState(false);
   const [preview, setPreview] = useState<ResponseResult | null>(null);
 
-  // The host acts only once per request ID, so reusing the ID makes it safe to retry on error.
-  const [requestId] = useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"));
+  const requestId = useRequestId();
   const path = `/v1/incidents/${incident}/responses`;
   const body = {
     hostname: host.hostname,
@@ -178,11 +164,22 @@ export function ResponseDialog({ incident, pending, onDone, onClose }: DialogPro
         )}
         {isSending && <p class="dim">Waiting for the host to verify the effect…</p>}
       </div>
-      <label class="field">
-        Reason
-        <input name="reason" required maxLength={REASON_LENGTH_MAX} autoComplete="off" />
-      </label>
+      <ReasonField />
     </DecisionDialog>
+  );
+}
+
+/** A host acts only once per request ID, so reusing the ID makes it safe to retry on error. */
+export function useRequestId(): string {
+  return useState(() => crypto.getRandomValues(new Uint32Array(2)).join("-"))[0];
+}
+
+export function ReasonField() {
+  return (
+    <label class="field">
+      Reason
+      <input name="reason" required maxLength={REASON_LENGTH_MAX} autoComplete="off" />
+    </label>
   );
 }
 
@@ -226,13 +223,9 @@ function ProcessList({
 }) {
   return (
     <ul>
-      {processes.map(({ pid, command, handoff }) => (
+      {processes.map(({ pid, command }) => (
         <li key={pid}>
-          <code>{sanitize(command)}</code>{" "}
-          <span class="dim">
-            PID {pid}
-            {handoff && ` · inferred: ${sanitize(handoff)}`}
-          </span>
+          <code>{sanitize(command)}</code> <span class="dim">PID {pid}</span>
         </li>
       ))}
       {children}
@@ -240,13 +233,13 @@ function ProcessList({
   );
 }
 
-function Leftovers({ result: { survivors, open_ends } }: { result: ResponseResult }) {
-  if (survivors.length + open_ends.length === 0) return null;
+function Leftovers({ result: { survivors, caveats } }: { result: ResponseResult }) {
+  if (survivors.length + caveats.length === 0) return null;
   return (
     <>
       <p>Not covered:</p>
       <ProcessList processes={survivors}>
-        {open_ends.map((text) => (
+        {caveats.map((text) => (
           <li key={text}>{sanitize(text)}</li>
         ))}
       </ProcessList>
@@ -254,11 +247,17 @@ function Leftovers({ result: { survivors, open_ends } }: { result: ResponseResul
   );
 }
 
-export function ResponseOutcomeNote({ result }: { result: ResponseResult }) {
+export function ResponseOutcomeNote({
+  result,
+  label = "Result",
+}: {
+  result: ResponseResult;
+  label?: string;
+}) {
   return (
     <div role="status" class="outcome">
-      <p class={["applied", "undone"].includes(result.result) ? "" : "bad"}>
-        Result: {sanitize(result.text)}.
+      <p class={["applied", "gone", "undone"].includes(result.result) ? "" : "bad"}>
+        {sanitize(label)}: {sanitize(result.text)}.
       </p>
       {result.result === "incomplete" && <Leftovers result={result} />}
     </div>
@@ -338,7 +337,7 @@ function describeRestriction(host: HostResponse, processes: RunningProcess[]) {
         <code>manual</code> in its <code>agent.yaml</code>. See the response guide in the manual.
       </>
     );
-  if (hostProcesses.every(({ targets }) => targets.length === 0))
+  if (host.targets.length === 0 && hostProcesses.every(({ targets }) => targets.length === 0))
     return (
       <>
         only containers can be stopped unless <code>response.targets</code> is <code>all</code>.

@@ -4,13 +4,7 @@ import { useState } from "preact/hooks";
 import type { Data } from "../../api/data";
 import { EXPIRED_EXPLANATION, isBelowTriageThreshold, statusText } from "../../api/incidents";
 import { can, session } from "../../api/session";
-import type {
-  Container,
-  Incident,
-  IncidentDetails,
-  LogEntry,
-  RunningProcesses,
-} from "../../api/types";
+import type { Assessment, Container, Incident, IncidentDetails, LogEntry } from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
@@ -44,16 +38,16 @@ const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
   overflow: "Multiple origins",
 };
 
-const STATUS_CLASSES: Partial<Record<RunningProcesses["status"], string>> = {
+const STATUS_CLASSES: Partial<Record<Assessment["status"], string>> = {
   running: "bad",
-  stopped: "quiet",
+  nothing_found: "quiet",
 };
 
-/** What happened, and whether it's still running. A failed check overrides an earlier result. */
-export function Lead({ summary, running }: { summary: string; running: Data<RunningProcesses> }) {
-  const check = running.error
-    ? ({ status: "inconclusive", summary: "It may still be running." } as const)
-    : running.value;
+/** What happened, and what is left. A failed check overrides an earlier result. */
+export function Lead({ summary, assessment }: { summary: string; assessment: Data<Assessment> }) {
+  const check = assessment.error
+    ? ({ status: "needs_review", summary: "It may still be running." } as const)
+    : assessment.value;
 
   return (
     <p class="lead">

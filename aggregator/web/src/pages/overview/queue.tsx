@@ -18,9 +18,6 @@ import { Row } from "./row";
 
 const SECTIONS = ["open", "acknowledged"] as const;
 
-/** The number of rows that list previously unseen programs. Each row costs a history search. */
-const NEW_PROGRAM_ROWS_MAX = 3;
-
 /** About one screenful of rows, rendered first for a fast initial paint. */
 const INITIAL_ROWS = 20;
 
@@ -227,7 +224,6 @@ function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
                   group={row.group}
                   isGone={row.isGone ?? false}
                   index={index}
-                  showNewPrograms={isMounted && index < NEW_PROGRAM_ROWS_MAX}
                   onFocus={() => select(row.key)}
                 />
               );

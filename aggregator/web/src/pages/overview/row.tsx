@@ -8,19 +8,17 @@ import { acknowledge, openDialog } from "../../components/decisions";
 import { subjectFromGroup } from "../../components/decisions/subject";
 import { age, count, plural, sanitize } from "../../format";
 import { href, incidentUrl, link, navigate } from "../../url";
-import { isNotable, useArtifacts } from "../incident/artifacts";
 
 interface Props {
   group: IncidentGroup;
   /** The group left this section of the queue, but its row is kept as a placeholder. */
   isGone: boolean;
   index: number;
-  showNewPrograms: boolean;
   onFocus: () => void;
 }
 
 /** Clicking the name or pressing Enter opens the group's most severe incident. */
-export function Row({ group, isGone, index, showNewPrograms, onFocus }: Props) {
+export function Row({ group, isGone, index, onFocus }: Props) {
   const firstId = group.incidents[0]?.id ?? "";
   const priority = priorityClass(group.priority);
   const activity = sanitize(group.activity);
@@ -52,7 +50,6 @@ export function Row({ group, isGone, index, showNewPrograms, onFocus }: Props) {
             {sanitize(group.name)}
           </a>
           {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
-          {showNewPrograms && <NewPrograms id={firstId} findings={group.findings} />}
           <span class="mono quiet" title={activity}>
             {activity}
           </span>
@@ -159,14 +156,4 @@ function Item({
       {additionalRules && <span class="warn">also {additionalRules}</span>}
     </li>
   );
-}
-
-function NewPrograms({ id, findings }: { id: string; findings: number }) {
-  const data = useArtifacts(id, findings, "program");
-  const programs = data.value?.artifacts.filter(isNotable) ?? [];
-  return programs.length > 0 ? (
-    <span class="warn">
-      new: {programs.map(({ value }) => sanitize(value.replace(/.*\//, ""))).join(", ")}
-    </span>
-  ) : null;
 }

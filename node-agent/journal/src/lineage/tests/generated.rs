@@ -23,7 +23,7 @@ enum Step {
     StartService { unit: String, command: String },
     LogIn(String),
     Write(String),
-    UsePath(Event, String),
+    UseSocket(Event, String),
     Alert,
     Exit,
     RestartAgent,
@@ -49,10 +49,7 @@ fn step(g: &mut Generator) -> Step {
     match g.below(14) {
         0..4 => Step::Run(command(g)),
         4 | 5 => Step::Write(path(g)),
-        6 | 7 => Step::UsePath(
-            g.pick(&[Event::Request, Event::Serve, Event::Remove]),
-            path(g),
-        ),
+        6 | 7 => Step::UseSocket(g.pick(&[Event::Request, Event::Serve]), path(g)),
         8 | 9 => Step::StartService {
             unit: g.text() + ".service",
             command: command(g),
@@ -81,7 +78,7 @@ fn generated_journal_entries_are_handled() {
                 Step::StartService { unit, command } => pids.push(host.service(unit, command)),
                 Step::LogIn(address) => pids.push(host.login(address)),
                 Step::Write(path) => host.write(pid, path),
-                Step::UsePath(event, path) => host.use_path(pid, *event, path),
+                Step::UseSocket(event, path) => host.use_socket(pid, *event, path),
                 Step::Alert => host.alert(pid),
                 Step::Exit if pid == INIT => {}
                 Step::Exit => host.exit(pids.remove(index)),
@@ -91,7 +88,9 @@ fn generated_journal_entries_are_handled() {
         host.run(INIT, "last-command");
 
         let timeout = Duration::from_hours(1);
-        let lineage = host.lineage_within(timeout);
+        let mut tracer = host.tracer_within(timeout);
+        let lineage = tracer.lineage(&host.table());
+        tracer.effects(&host.table(), Instant::now() + timeout);
         host.journal.backlog_for(host.roots.clone());
 
         // No entry may hide the ones after it.

@@ -1,14 +1,15 @@
 //! A simulated host that writes a real journal.
 
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tiercel_agent_host::clock::now;
 use tiercel_alert::Timestamp;
 use tiercel_detection::event::{
-    NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, Server, ServerRole, SshConnection, User,
-    file_name,
+    Endpoint, NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, Server, ServerRole, SshConnection,
+    SshSocket, User, file_name,
 };
 use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{AlertedProcess, JournalEntry, LineageRoots, Relation};
@@ -53,11 +54,18 @@ impl Host {
             name: "root".into(),
             ..User::default()
         });
+        host.wait(3_600_000);
         host
     }
 
     pub(super) fn time(&self) -> Timestamp {
         Timestamp(self.booted_ns + self.uptime_ns)
+    }
+
+    /// Moves the clock, which starts in the past, ahead of the real one.
+    pub(super) fn wait_until_later_than_now(&mut self, millis: u64) {
+        self.wait((now().0 - self.time().0) / 1_000_000);
+        self.wait(millis);
     }
 
     pub(super) fn wait(&mut self, millis: u64) {
@@ -106,11 +114,24 @@ impl Host {
     /// Runs a command. A program is installed unless it's in `/tmp`.
     pub(super) fn exec(&mut self, pid: u32, command: &str) -> u32 {
         let program = command.split(' ').next().unwrap();
+        self.exec_with_script(
+            pid,
+            command,
+            program.starts_with("/etc/").then_some(program),
+        )
+    }
+
+    pub(super) fn run_script(&mut self, pid: u32, script: &str) {
+        self.exec_with_script(pid, "sh", Some(script));
+    }
+
+    fn exec_with_script(&mut self, pid: u32, command: &str, script: Option<&str>) -> u32 {
+        let program = command.split(' ').next().unwrap();
         let name = file_name(program);
         let process = self.edit(pid);
         process.exe_path = program.into();
         process.real_name = name.into();
-        process.script = program.starts_with("/etc/").then(|| program.into());
+        process.script = script.map(Into::into);
         process.command_line = command.get(program.len() - name.len()..).unwrap().into();
         process.arguments = command.split(' ').skip(1).map(Into::into).collect();
         process.is_installed = !program.starts_with("/tmp/");
@@ -149,12 +170,22 @@ impl Host {
 
     /// Returns the login's shell.
     pub(super) fn login(&mut self, address: &str) -> u32 {
+        self.login_through(address, None)
+    }
+
+    /// `ends` are the connection's client and server.
+    pub(super) fn login_through(&mut self, address: &str, ends: Option<[&str; 2]>) -> u32 {
+        let socket = ends.map(|[client, server]| SshSocket {
+            client: client.parse().unwrap(),
+            server: server.parse().unwrap(),
+            accepted_at: self.time(),
+        });
         let sshd = self.service("ssh.service", "sshd");
         let process = self.edit(sshd);
         let connection = SshConnection {
             address: address.into(),
             server: process.key,
-            socket: None,
+            socket,
         };
         let user = process.user.clone();
         process.origin = Some(Arc::new(Origin::RemoteLogin {
@@ -197,17 +228,46 @@ impl Host {
     }
 
     pub(super) fn write(&mut self, pid: u32, path: &str) {
-        self.record(pid, Action::Write(path.to_owned()));
+        self.create(pid, path, 0);
     }
 
-    pub(super) fn use_path(&mut self, pid: u32, event: Event, path: &str) {
-        self.record(pid, Action::UsePath(event, path.to_owned()));
+    pub(super) fn create(&mut self, pid: u32, path: &str, created_inode: u64) {
+        let path = path.to_owned();
+        self.record(
+            pid,
+            Action::Write {
+                path,
+                created_inode,
+            },
+        );
+    }
+
+    pub(super) fn connect(&mut self, pid: u32, client: &str, server: &str) {
+        let [client, server] = [client, server].map(|text| {
+            let address: SocketAddr = text.parse().unwrap();
+            Endpoint {
+                address: address.ip(),
+                port: address.port(),
+            }
+        });
+        self.record(
+            pid,
+            Action::Connect {
+                client: Some(client),
+                server,
+                domain: None,
+            },
+        );
+    }
+
+    pub(super) fn use_socket(&mut self, pid: u32, event: Event, path: &str) {
+        self.record(pid, Action::UseUnixSocket(event, path.to_owned()));
     }
 
     /// Starts a client, which stays connected until it exits.
     pub(super) fn request(&mut self, parent: u32, command: &str, socket: &str) -> u32 {
         let client = self.run(parent, command);
-        self.use_path(client, Event::Request, socket);
+        self.use_socket(client, Event::Request, socket);
         client
     }
 
@@ -261,52 +321,58 @@ impl Host {
         self.journal.store.reader().clone().into()
     }
 
-    pub(super) fn lineage_within(&mut self, timeout: Duration) -> Lineage {
+    pub(super) fn tracer_within(&mut self, timeout: Duration) -> Tracer {
         let journal = self.snapshot();
-        let table = self.table();
         Tracer::load(
             Some(&journal),
             &self.roots,
-            &table,
+            &self.table(),
             None,
             Instant::now() + timeout,
         )
-        .lineage(&table)
     }
 
-    /// Checks the members' command lines and a part of each open end.
-    #[track_caller]
-    pub(super) fn check(&mut self, members: &[&str], open_ends: &[&str]) {
-        let lineage = self.lineage_within(Duration::from_hours(1));
-        let actual = Vec::from_iter(lineage.members.iter().map(|member| {
-            let prefix = match member.relation {
-                Relation::Server => "server: ",
-                Relation::Handoff => "handoff: ",
-                Relation::Runtime | Relation::Probe => "routine: ",
-                Relation::Unrelated | Relation::SessionStartup | Relation::Descendant => "",
-            };
-            format!("{prefix}{}", member.process.command_line)
-        }));
-        assert_eq!(actual, members);
+    pub(super) fn lineage_within(&mut self, timeout: Duration) -> Lineage {
+        self.tracer_within(timeout).lineage(&self.table())
+    }
 
-        let actual = lineage.open_ends;
-        assert_eq!(actual.len(), open_ends.len(), "{actual:#?}");
-        for part in open_ends {
-            assert!(
-                actual.iter().any(|end| end.description.contains(part)),
-                "{part}: {actual:#?}"
-            );
-        }
+    /// Checks the command lines of the members, and of the other processes in their order. Routine
+    /// processes are left out.
+    #[track_caller]
+    pub(super) fn check(&mut self, members: &[&str], others: &[&str]) -> Lineage {
+        let lineage = self.lineage_within(Duration::from_hours(1));
+        let describe = |process: &Process, relation| {
+            let prefix = match relation {
+                Relation::Server => "server: ",
+                Relation::Inferred => "inferred: ",
+                Relation::Unrelated
+                | Relation::SessionStartup
+                | Relation::Descendant
+                | Relation::Runtime
+                | Relation::Probe => "",
+            };
+            format!("{prefix}{}", process.command_line)
+        };
+
+        let actual = lineage
+            .members
+            .iter()
+            .map(|member| describe(&member.process, member.relation));
+        assert_eq!(Vec::from_iter(actual), members);
+        let notable = lineage.others.iter().filter(|other| !other.is_routine);
+        let actual = notable.map(|other| describe(&other.process, other.relation));
+        assert_eq!(Vec::from_iter(actual), others);
+        lineage
     }
 
     /// Like [`Self::check`], and then again after an agent restart.
     #[track_caller]
-    pub(super) fn check_with_restart(&mut self, members: &[&str], open_ends: &[&str]) {
-        self.check(members, open_ends);
+    pub(super) fn check_with_restart(&mut self, members: &[&str], others: &[&str]) {
+        assert_eq!(self.check(members, others).gaps, [""; 0]);
         self.restart_agent();
-        self.check(
-            members,
-            &[open_ends, &["the agent was not running"]].concat(),
+        assert_eq!(
+            self.check(members, others).gaps,
+            ["the agent was not running"]
         );
     }
 }

@@ -52,6 +52,10 @@ pub(super) async fn find(
         .await?
         .activity;
     evidence.indicators = activity.indicators;
-    evidence.written_paths = activity.cleanup.into_iter().map(|item| item.path).collect();
+    let commands = activity
+        .commands
+        .into_iter()
+        .filter(|command| !command.is_background());
+    evidence.written_paths = commands.flat_map(|command| command.written).collect();
     Ok(evidence.candidates())
 }
