@@ -11,7 +11,7 @@ readonly checkout_image=localhost/checkout:1.4 checkout_probe='cat /www/index.ht
 build_checkout_image() {
   local applet node
   rm -rf image
-  copy_programs image chmod echo id ls setsid
+  copy_programs image base64 chmod echo id ls setsid
   ln -s usr/bin image/bin
   mkdir -p image/www/cgi-bin
   for applet in httpd wget; do
@@ -270,6 +270,36 @@ test_generated_names() {
   expect runner_reads_are '= silenced' 1
 }
 
+test_crowded_node() {
+  step 'list and kill only what is in the pod, despite 30 neighbors and an init container that alerts'
+  local image="image: $checkout_image" spec='nodeName: node-1, terminationGracePeriodSeconds: 1' id number
+  kubectl -n store create -f - <<END
+{apiVersion: v1, kind: Pod, metadata: {name: cart}, spec: {$spec,
+  initContainers: [{name: init, $image, command: [sh, -c, "echo e30K | base64 -d"]}],
+  containers: [{name: web, $image, command: [httpd, -f, -h, /www]}]}}
+END
+  kubectl -n store wait --for condition=Ready pod/cart --timeout 3m
+  exploit cart "$(marked_script intruder cart web); setsid sleep 3001 >/dev/null 2>&1 &"
+  for number in {1..30}; do
+    echo "--- {apiVersion: v1, kind: Pod, metadata: {name: idle-$number}, spec: {$spec,
+      containers: [{name: idle, $image, command: [sh, -c, 'while sleep 60; do :; done']}]}}" | sed 's/^--- /---\n/'
+  done | kubectl -n billing create -f -
+  kubectl -n billing wait --for condition=Ready pod --all --timeout 10m
+  kubectl -n store exec cart -c web -- sh -c 'setsid sleep 3002 >/dev/null 2>&1 &'
+
+  expect has_recorded 'sleep 3001'
+  id=$(incident_of intruder cart web)
+  ctl incidents respond "$id" kill --target lineage --preview | tee preview.txt
+  grep '^kill   sleep 3001' preview.txt
+  grep '^spare' preview.txt | sed -n 1,5p | grep 'sleep 3002'
+  ! grep 'billing/' preview.txt || exit 1
+
+  ctl incidents respond "$id" kill --target lineage --reason 'a test'
+  ! pod_runs cart 'sleep 3001' || exit 1
+  is_serving cart
+  kubectl -n billing get pods -o json | jq --exit-status 'all(.items[].status.containerStatuses[]; .restartCount == 0)'
+}
+
 # Checks which origins have an open incident with an unsilenced read of /etc/shadow.
 are_shadow_readers() {
   load_incidents
@@ -306,6 +336,7 @@ test_incidents() {
   test_pod_response
   test_expected_session
   test_generated_names
+  test_crowded_node
 
   kill "$chat_server"
   kubectl delete namespace store billing --wait=false

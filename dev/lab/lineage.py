@@ -88,8 +88,11 @@ class Incident:
         }
         return listing, running, {process for process in running if process.pid in pids}
 
-    def kill(self, listing, also=()):
-        """Kills what is checked by default, and the commands that contain a text in `also`."""
+    def kill(self, listing, also=(), host=None):
+        """Kills what is checked by default, and the commands that contain a text in `also`.
+
+        Concurrent tests share an incident group, so this acts on only one host.
+        """
         choices = [
             {
                 "hostname": process["hostname"],
@@ -97,6 +100,7 @@ class Incident:
                 "checked": process["checked"] or any(text in process["command"] for text in also),
             }
             for process in listing["tracked"] + listing["others"]
+            if process["hostname"] == (host or self.host).name
         ]
         request = {"processes": choices, "reason": "an attacker"}
         return self.host.lab.api(f"{self.path}/kills", request)
@@ -337,26 +341,32 @@ def test_hop(host):
 
     listing, _, _ = incident.inspect()
     assert "10.77.0.12:22" in files(listing), listing
-    result = incident.kill(listing)
+    result = incident.kill(listing, host=database)
     active = database.active_senders()
     assert implant.name not in active and job.name in active, f"{active} after {result}"
 
 
 def test_unchanged_files(host):
-    """Calls that change nothing must not implicate the services that then use the files."""
+    """Calls that change nothing must not implicate the services that then use the files.
+
+    Swapping two files, on the other hand, changes both.
+    """
     host.run("""
         printf '#!/bin/sh\nsleep 600\n' >/usr/local/bin/billing; chmod +x /usr/local/bin/billing
+        touch /var/tmp/current /var/tmp/previous
         sleep 3
     """)
     incident = raise_alert(host)
     host.log_in(
         ATTACKER,
         """perl -e 'rename "/usr/bin/dash", "/usr/bin/dash"'
+        sudo mv --exchange /var/tmp/previous /var/tmp/current
         sudo sh -c ': >>/usr/local/bin/billing'""",
     )
     host.run("systemd-run --unit billing /usr/local/bin/billing")
 
     listing, _, _ = incident.inspect()
+    assert "/var/tmp/current" in files(listing), listing
     check_empty("listed", files(listing) & {"/usr/bin/dash", "/usr/local/bin/billing"})
     (service,) = (process for process in listing["others"] if "billing" in process["command"])
     assert service["relation"] != "inferred" and not service["checked"], service

@@ -208,6 +208,10 @@ fn summarize(lists: &rest::Assessment, has_answer: bool) -> (AssessmentStatus, S
         (count(EffectKind::Secret), ["secret", "secrets"]),
         (count(EffectKind::Address), ["address", "addresses"]),
         (
+            count(EffectKind::Service),
+            ["local service", "local services"],
+        ),
+        (
             count(EffectKind::Login),
             ["outgoing login", "outgoing logins"],
         ),

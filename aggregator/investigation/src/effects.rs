@@ -19,6 +19,7 @@ pub(crate) fn from_agent(effect: &v1::Effect, hostname: &str) -> rest::Effect {
         effect::Kind::Program => (EffectKind::Program, "changed"),
         effect::Kind::Secret => (EffectKind::Secret, "read"),
         effect::Kind::Address => (EffectKind::Address, "contacted"),
+        effect::Kind::Service => (EffectKind::Service, "used"),
     };
 
     let mut details = format!("{verb} by {}", effect.command_line);
@@ -29,6 +30,9 @@ pub(crate) fn from_agent(effect: &v1::Effect, hostname: &str) -> rest::Effect {
             ", which may be unrelated"
         }
     };
+    if kind == EffectKind::Service {
+        details += "; what it stored or did on other hosts isn't listed";
+    }
     if effect.similar > 0 {
         details += &format!(", with {} more in its directory", effect.similar);
     }

@@ -451,6 +451,16 @@ impl Recorder {
             temporary_files.mark_unlinked(&event.process, &path);
         }
 
+        if is_exchange(event)
+            && let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathRemoved))
+        {
+            let action = Action::Write {
+                path: path.into_owned(),
+                created_inode: 0,
+            };
+            self.push(event.time, &event.process, action);
+        }
+
         if let Some(Value::Text(path)) = view.value(&FieldRef::plain(FieldId::FsPathWritten)) {
             if is_pseudo_file(&path) {
                 return None;
@@ -513,6 +523,15 @@ impl Recorder {
             }
         }
     }
+}
+
+/// Returns whether a rename swapped two files, and so changed both paths.
+fn is_exchange(event: &Event) -> bool {
+    const RENAME_EXCHANGE: u64 = 2;
+
+    let mut values = event.parameters.iter().map(|parameter| &parameter.value);
+    event.kind == kinds::RENAMEAT2
+        && values.any(|value| matches!(value, ParameterValue::Flags(flags, _) if flags & RENAME_EXCHANGE != 0))
 }
 
 /// If a container opened one of the node's files, returns the name from which its location follows.

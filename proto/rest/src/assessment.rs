@@ -165,17 +165,18 @@ impl Effect {
 
 string_enum! {
     /// `entry_point`: the attacked service or job, which can run again. `login`: an outgoing SSH
-    /// login. `address`: one that the attacked server contacted. `secret`: a credential file that
-    /// was read. The other kinds are changed files: `key` (SSH authorized keys), `job` (a scheduled
-    /// job), `unit` (a service or timer), `account` (users, groups or privileges), `startup` (a file
-    /// that is read at every login or program start, or a Git hook), `program` (a system program,
-    /// library or web script, or a file that was also run or made setuid), `config` (a system
-    /// configuration file) and `file`.
+    /// login. `address`: one that the attacked server contacted. `service`: a local socket that the
+    /// attack used. `secret`: a credential file that was read. The other kinds are changed files:
+    /// `key` (SSH authorized keys), `job` (a scheduled job), `unit` (a service or timer), `account`
+    /// (users, groups or privileges), `startup` (a file that is read at every login or program start,
+    /// or a Git hook), `program` (a system program, library or web script, or a file that was also
+    /// run or made setuid), `config` (a system configuration file) and `file`.
     pub enum EffectKind {
         File = "file",
         EntryPoint = "entry_point",
         Login = "login",
         Address = "address",
+        Service = "service",
         Secret = "secret",
         Key = "key",
         Job = "job",

@@ -1,5 +1,5 @@
 //! Lists what outlasts an attack's processes: the changed files that still exist, the secrets that
-//! were read, and the addresses that the attacked server contacted.
+//! were read, the local services that were used, and the addresses that the attacked server contacted.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
@@ -10,6 +10,7 @@ use tiercel_detection::event::{INIT_PID, Process};
 use tiercel_linux::{Persistence, is_private_address};
 use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::v1::journal_entry::Kind;
+use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{Effect, JournalEntry, Relation, effect};
 
 use super::evidence::ip_address;
@@ -19,7 +20,7 @@ use crate::facts::{facts, is_hook};
 
 const COMMAND_BYTES_MAX: usize = 120;
 
-/// The limit for secrets, and for addresses.
+/// The limit for each kind of effect other than files.
 const ITEMS_MAX: usize = 24;
 
 /// Beyond this many, one process's files in one directory share a row.
@@ -29,7 +30,7 @@ const FILES_PER_DIRECTORY_MAX: usize = 8;
 const PATHS_PER_LOOKUP: usize = 128;
 const VIEWERS_MAX: usize = 8;
 
-/// Installed programs that read password hashes or host keys without exposing them.
+/// Installed programs that read password hashes and register sessions without exposing anything.
 const AUTHENTICATORS: [&str; 16] = [
     "chage",
     "chpasswd",
@@ -53,6 +54,7 @@ const AUTHENTICATORS: [&str; 16] = [
 pub(super) struct Effects {
     pub(super) files: Files,
     secrets: Vec<Effect>,
+    services: Vec<Effect>,
     addresses: Vec<Effect>,
 }
 
@@ -60,7 +62,6 @@ impl Effects {
     /// `relation` is as in [`Author::relation`].
     pub(super) fn observe(&mut self, entry: &JournalEntry, relation: Relation, gaps: &mut Gaps) {
         let is_attack = matches!(relation, Relation::Descendant | Relation::Inferred);
-        let is_authenticator = || AUTHENTICATORS.contains(&&*facts(entry).installed_name);
         let is_remote = || ip_address(&entry.target).is_some_and(|address| !address.is_loopback());
         #[expect(
             clippy::wildcard_enum_match_arm,
@@ -69,11 +70,15 @@ impl Effects {
         let (list, kind, name) = match entry.kind() {
             Kind::Write => return self.files.add(entry, relation, gaps),
             Kind::Exec if is_attack => return self.files.note_run(entry),
-            Kind::ReadSecret if is_attack && !is_authenticator() => {
+            Kind::ReadSecret if is_attack && !is_authenticator(entry) => {
                 (&mut self.secrets, effect::Kind::Secret, "secrets")
             }
             Kind::Connect if relation == Relation::Server && is_remote() => {
                 (&mut self.addresses, effect::Kind::Address, "connections")
+            }
+            // Whatever listens there can act for the attack, even on another host.
+            _ if is_attack && is_request(entry) => {
+                (&mut self.services, effect::Kind::Service, "local services")
             }
             _ => return,
         };
@@ -127,7 +132,14 @@ impl Effects {
                 || Persistence::from_path(&effect.target).is_some()
         };
         let plain = effects.split_off(effects.partition_point(is_special));
-        [effects, self.secrets.clone(), addresses, plain].concat()
+        [
+            effects,
+            self.secrets.clone(),
+            self.services.clone(),
+            addresses,
+            plain,
+        ]
+        .concat()
     }
 
     /// Returns the files that aren't known to be gone or unchanged, and whether each was found.
@@ -218,6 +230,15 @@ fn fold(files: &[(&ChangedFile, bool)]) -> Vec<Effect> {
         });
     }
     effects
+}
+
+fn is_authenticator(entry: &JournalEntry) -> bool {
+    AUTHENTICATORS.contains(&&*facts(entry).installed_name)
+}
+
+/// Returns whether a process connected to a local service in order to use it.
+pub(super) fn is_request(entry: &JournalEntry) -> bool {
+    facts(entry).event() == Event::Request && !is_authenticator(entry)
 }
 
 pub(super) fn short_command(entry: &JournalEntry) -> String {

@@ -9,9 +9,9 @@ use std::net::{IpAddr, SocketAddr};
 use rustc_hash::FxHashMap;
 use tiercel_linux::is_private_address;
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
+use super::effects::is_request;
 use crate::facts::{ProcessId, ancestor_started_micros, facts, is_hook, started_micros};
 use crate::outline::Outline;
 
@@ -50,12 +50,14 @@ impl Evidence {
     pub(super) fn may_concern(&self, entry: &Outline<'_>) -> bool {
         let started_micros = entry.started_millis.saturating_mul(1_000);
         (entry.kind == Kind::Exec && entry.time_micros > started_micros + EXEC_DELAY_MICROS)
+            || (entry.kind == Kind::Write
+                && self.may_be_requested(started_micros, entry.time_micros))
             || (entry.kind == Kind::Connect
                 && str::from_utf8(entry.target).is_ok_and(|target| self.has_address(target)))
     }
 
     /// Applies an entry from one of the attack's own processes.
-    pub(super) fn note_attack(&mut self, entry: &JournalEntry) {
+    pub(super) fn note_attack(&mut self, entry: &JournalEntry, is_tracked: bool) {
         let contacted = ip_address(&entry.target).filter(|_| entry.kind() == Kind::Connect);
         let client = entry.server_client.parse().ok();
         for address in contacted.into_iter().chain(client) {
@@ -65,11 +67,11 @@ impl Evidence {
         }
 
         // Most of a host's processes belong to root.
-        if !matches!(&*entry.user, "" | "root") && self.users.len() < ITEMS_MAX {
+        if is_tracked && !matches!(&*entry.user, "" | "root") && self.users.len() < ITEMS_MAX {
             self.users.insert(entry.user.clone());
         }
-        let is_request = facts(entry).event() == Event::Request
-            || (entry.kind() == Kind::Write && is_hook(&entry.target));
+        let is_request =
+            is_request(entry) || (entry.kind() == Kind::Write && is_hook(&entry.target));
         if is_request && self.request_micros.len() < ITEMS_MAX {
             self.request_micros.insert(entry.time_unix_micros);
         }
@@ -111,11 +113,19 @@ impl Evidence {
     /// Returns whether a process or one of its ancestors started right after one of the requests.
     pub(super) fn follows_request(&self, entry: &JournalEntry) -> bool {
         let facts = facts(entry);
-        facts.ancestors.iter().chain([&facts.process]).any(|id| {
-            let started = ancestor_started_micros(entry, *id);
-            let period = started.saturating_sub(REACTION_MICROS)..started + ANTICIPATION_MICROS;
-            self.request_micros.range(period).next().is_some()
-        })
+        let mut chain = facts.ancestors.iter().chain([&facts.process]);
+        chain.any(|id| self.is_after_request(ancestor_started_micros(entry, *id)))
+    }
+
+    /// Returns whether a daemon may have acted for the attack, either right away or in a worker that
+    /// it started for the connection.
+    pub(super) fn may_be_requested(&self, started_micros: u64, time_micros: u64) -> bool {
+        self.is_after_request(started_micros) || self.is_after_request(time_micros)
+    }
+
+    fn is_after_request(&self, time_micros: u64) -> bool {
+        let period = time_micros.saturating_sub(REACTION_MICROS)..time_micros + ANTICIPATION_MICROS;
+        self.request_micros.range(period).next().is_some()
     }
 }
 

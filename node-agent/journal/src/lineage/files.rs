@@ -87,7 +87,7 @@ impl Files {
             || (entry.kind == Kind::Exec && !self.all.is_empty() && may_be_planted())
     }
 
-    /// Applies a write. An outsider's counts only if it could be a way back in.
+    /// Applies a write.
     pub(super) fn add(&mut self, entry: &JournalEntry, relation: Relation, gaps: &mut Gaps) {
         let is_on_node = !entry.node_path.is_empty();
         let path = if is_on_node {
@@ -96,11 +96,11 @@ impl Files {
             &entry.target
         };
         let bytes_max = match relation {
-            Relation::Unrelated if !is_hook(path) => return,
-            Relation::Unrelated => ATTACK_BYTES_MAX,
+            Relation::Unrelated if is_hook(path) => ATTACK_BYTES_MAX,
             _ if is_hook(path) => HOOK_BYTES_MAX,
             Relation::Descendant => ATTACK_BYTES_MAX,
-            Relation::Server
+            Relation::Unrelated
+            | Relation::Server
             | Relation::SessionStartup
             | Relation::Inferred
             | Relation::Runtime

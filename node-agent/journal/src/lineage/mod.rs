@@ -31,7 +31,7 @@ use self::gaps::Gaps;
 use self::logins::Logins;
 use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, decode_origin, encode_origin};
 use crate::facts::{
-    ProcessId, TICK_MICROS, ancestor_started_micros, facts, process_id, started_micros,
+    ProcessId, TICK_MICROS, ancestor_started_micros, facts, is_hook, process_id, started_micros,
 };
 use crate::outline::Outline;
 use crate::root::LISTENER_STARTUP_NS;
@@ -330,6 +330,14 @@ impl Tracer {
             }
         };
 
+        // An outsider's file counts if it could be a way back in, or was written for the attack.
+        let is_requested = self
+            .evidence
+            .may_be_requested(started_micros(entry), entry.time_unix_micros);
+        if author == Relation::Unrelated && !is_requested && !is_hook(&entry.target) {
+            return;
+        }
+
         // An older process that contacted the attack may have any number of other reasons to act.
         let is_older = matches!(link, Some(Link::OlderContact(_)));
         let author = if is_older { Relation::Server } else { author };
@@ -340,7 +348,8 @@ impl Tracer {
         }
         // Evidence doesn't spread from one contact to the next.
         if matches!(link, Some(Link::Descendant | Link::Planted(_))) {
-            self.evidence.note_attack(entry);
+            self.evidence
+                .note_attack(entry, relation == Relation::Descendant);
         }
     }
 

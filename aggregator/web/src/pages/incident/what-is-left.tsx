@@ -36,6 +36,7 @@ const EFFECT_LABELS: Record<Effect["kind"], string> = {
   entry_point: "Entry point",
   login: "SSH login",
   address: "Address",
+  service: "Local service",
   secret: "Secret",
   key: "SSH key",
   job: "Job",

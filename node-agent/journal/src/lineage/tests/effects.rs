@@ -90,6 +90,7 @@ fn lists_every_file_that_still_exists_with_hooks_first() {
     for number in 0..20 {
         setup.create(intruder, &format!("bulk/{number}"));
     }
+    setup.host.wait(MINUTE_MILLIS);
     setup.create(colleague, "draft");
     setup.create(colleague, ".ssh/authorized_keys");
     fs::remove_file(setup.path("deleted")).unwrap();
@@ -102,6 +103,30 @@ fn lists_every_file_that_still_exists_with_hooks_first() {
             "notes",
             "bulk/0 +19"
         ]
+    );
+}
+
+#[test]
+fn lists_what_a_local_service_wrote_after_a_request() {
+    let (mut host, server) = database();
+    let intruder = host.login("198.51.100.1");
+    host.alert(intruder);
+    let mut setup = Setup::new(host);
+    setup.create(server, "before");
+    setup.host.wait(MINUTE_MILLIS);
+
+    setup
+        .host
+        .connect(intruder, "127.0.0.1:1000", "127.0.0.1:5432");
+    let worker = setup.host.fork(server);
+    setup.create(server, "right-away");
+    setup.host.wait(MINUTE_MILLIS);
+    setup.create(worker, "by-its-worker");
+    setup.create(server, "later");
+
+    assert_eq!(
+        setup.effects(),
+        ["127.0.0.1:5432", "right-away", "by-its-worker"]
     );
 }
 
