@@ -497,13 +497,14 @@
     quiet:
       - - {repeat: 100, evt.type: rename, fs.change: rewritten, proc.is_installed: true, proc.exepath: /usr/bin/rsync, origin.key: a}
 
+# Every login rewrites the same few files, such as lastlog, so separate logins must not add up.
 - correlation: Many files removed or rewritten
   desc: >
     A login, an exec session or a network service's command removed or rewrote 200 older files.
     False positives: cleanups, checkouts and copies.
     What to do: check which directory was affected, and whether you have a backup of it.
   within: 5m
-  by: [origin.key]
+  by: [proc.tree]
   steps:
     - condition: older_file_changed and fs.change != replaced and (origin.kind in (login, exec) or is_service_command) and not run_by_package_manager
       count: 200
@@ -512,9 +513,10 @@
   tags: [host, container, filesystem, mitre_impact, T1485]
   examples:
     fires:
-      - - {repeat: 200, evt.type: unlink, fs.change: removed, origin.kind: login, origin.key: a}
+      - - {repeat: 200, evt.type: unlink, fs.change: removed, origin.kind: login, proc.tree: a}
     quiet:
-      - - {repeat: 200, evt.type: unlink, fs.change: removed, origin.kind: job, origin.key: a}
+      - - {repeat: 200, evt.type: unlink, fs.change: removed, origin.kind: job, proc.tree: a}
+      - - {repeat: 200, evt.type: truncate, fs.change: rewritten, origin.kind: login, origin.key: a, proc.tree: $n}
 
 - correlation: Mass file extension change
   desc: >
