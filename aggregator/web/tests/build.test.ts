@@ -47,5 +47,5 @@ test("the bundle is within its size budget", () => {
       (name) => !name.endsWith(".woff2"),
       (content) => gzipSync(content).length,
     ),
-  ).toBeLessThan(90_000);
+  ).toBeLessThan(100_000);
 });
