@@ -5,7 +5,7 @@ use std::sync::LazyLock;
 use tiercel_detection::event::{NANOSECONDS_PER_TICK, Origin, Process, ProcessKey, file_name};
 use tiercel_linux::{ContainerRuntime, Persistence, ProgramDirectory};
 use tiercel_proto::journal::{TEXT_BYTES_MAX, truncate_with_ellipsis};
-use tiercel_proto::v1::lineage_facts::Role;
+use tiercel_proto::v1::lineage_facts::{Event, Role};
 use tiercel_proto::v1::{JournalEntry, LineageFacts, Relation};
 
 /// Identifies a process across agent restarts, clock changes and reboots.
@@ -33,6 +33,43 @@ const PASSIVE_SOCKETS: [&str; 8] = [
     "/var/lib/sss/pipes/",
     "/var/run/nscd/",
 ];
+
+/// Installed programs that read password hashes and register sessions without exposing anything.
+const AUTHENTICATORS: [&str; 16] = [
+    "chage",
+    "chpasswd",
+    "cron",
+    "crond",
+    "gpasswd",
+    "groupadd",
+    "login",
+    "passwd",
+    "runuser",
+    "sshd",
+    "su",
+    "sudo",
+    "unix_chkpwd",
+    "useradd",
+    "userdel",
+    "usermod",
+];
+
+pub(super) fn is_authenticator(entry: &JournalEntry) -> bool {
+    AUTHENTICATORS.contains(&&*facts(entry).installed_name)
+}
+
+/// Returns whether a process connected to a local service in order to use it.
+pub(super) fn is_request(entry: &JournalEntry) -> bool {
+    facts(entry).event() == Event::Request && !is_authenticator(entry)
+}
+
+pub(super) fn short_command(entry: &JournalEntry) -> String {
+    const COMMAND_BYTES_MAX: usize = 120;
+
+    let mut command = entry.command_line.clone();
+    truncate_with_ellipsis(&mut command, COMMAND_BYTES_MAX);
+    command
+}
 
 /// Returns whether a file grants access or gets run later, as opposed to being a program or settings.
 pub(super) fn is_hook(path: &str) -> bool {

@@ -8,17 +8,13 @@ use std::time::Instant;
 use tiercel_agent_enrich::{FileStatus, inspect_files};
 use tiercel_detection::event::{INIT_PID, Process};
 use tiercel_linux::{Persistence, is_private_address};
-use tiercel_proto::journal::truncate_with_ellipsis;
 use tiercel_proto::v1::journal_entry::Kind;
-use tiercel_proto::v1::lineage_facts::Event;
 use tiercel_proto::v1::{Effect, JournalEntry, Relation, effect};
 
 use super::evidence::ip_address;
 use super::files::{Author, ChangedFile, Files};
 use super::gaps::Gaps;
-use crate::facts::{facts, is_hook};
-
-const COMMAND_BYTES_MAX: usize = 120;
+use crate::facts::{is_authenticator, is_hook, is_request, short_command};
 
 /// The limit for each kind of effect other than files.
 const ITEMS_MAX: usize = 24;
@@ -29,26 +25,6 @@ const FILES_PER_DIRECTORY_MAX: usize = 8;
 /// Small enough that a lookup doesn't hold up those for events.
 const PATHS_PER_LOOKUP: usize = 128;
 const VIEWERS_MAX: usize = 8;
-
-/// Installed programs that read password hashes and register sessions without exposing anything.
-const AUTHENTICATORS: [&str; 16] = [
-    "chage",
-    "chpasswd",
-    "cron",
-    "crond",
-    "gpasswd",
-    "groupadd",
-    "login",
-    "passwd",
-    "runuser",
-    "sshd",
-    "su",
-    "sudo",
-    "unix_chkpwd",
-    "useradd",
-    "userdel",
-    "usermod",
-];
 
 #[derive(Debug, Default)]
 pub(super) struct Effects {
@@ -230,19 +206,4 @@ fn fold(files: &[(&ChangedFile, bool)]) -> Vec<Effect> {
         });
     }
     effects
-}
-
-fn is_authenticator(entry: &JournalEntry) -> bool {
-    AUTHENTICATORS.contains(&&*facts(entry).installed_name)
-}
-
-/// Returns whether a process connected to a local service in order to use it.
-pub(super) fn is_request(entry: &JournalEntry) -> bool {
-    facts(entry).event() == Event::Request && !is_authenticator(entry)
-}
-
-pub(super) fn short_command(entry: &JournalEntry) -> String {
-    let mut command = entry.command_line.clone();
-    truncate_with_ellipsis(&mut command, COMMAND_BYTES_MAX);
-    command
 }

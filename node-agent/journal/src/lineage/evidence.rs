@@ -11,8 +11,9 @@ use tiercel_linux::is_private_address;
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{JournalEntry, OriginFields};
 
-use super::effects::is_request;
-use crate::facts::{ProcessId, ancestor_started_micros, facts, is_hook, started_micros};
+use crate::facts::{
+    ProcessId, ancestor_started_micros, facts, is_hook, is_request, started_micros,
+};
 use crate::outline::Outline;
 
 const ITEMS_MAX: usize = 4_096;

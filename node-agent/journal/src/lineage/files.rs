@@ -17,10 +17,9 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::Role;
 use tiercel_proto::v1::{Container, JournalEntry, Relation};
 
-use super::effects::short_command;
 use super::gaps::Gaps;
 use crate::entry::micros;
-use crate::facts::{ProcessId, TICK_MICROS, facts, is_hook, started_micros};
+use crate::facts::{ProcessId, TICK_MICROS, facts, is_hook, short_command, started_micros};
 use crate::outline::Outline;
 
 /// Limits on the path lengths and fixed costs of all files. A busy server can't use up the room for

@@ -11,10 +11,9 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{Connection, JournalEntry, OutgoingConnection};
 
 use super::Link;
-use super::effects::short_command;
 use super::evidence::ip_address;
 use super::gaps::Gaps;
-use crate::facts::facts;
+use crate::facts::{facts, short_command};
 use crate::outline::Outline;
 
 /// Connections that are known to use SSH have the upper half of the limit to themselves.

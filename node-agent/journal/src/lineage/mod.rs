@@ -308,7 +308,11 @@ impl Tracer {
             self.begin_by(entry.time_unix_micros);
             self.reach.extend(entry);
         }
-        if !facts.is_session_startup || attribution.relation == Relation::Descendant {
+        let is_involved = matches!(
+            attribution.relation,
+            Relation::Descendant | Relation::Inferred
+        );
+        if is_involved || !facts.is_session_startup {
             self.collect(entry, link.as_ref(), attribution.relation);
         }
         attribution
@@ -330,11 +334,14 @@ impl Tracer {
             }
         };
 
-        // An outsider's file counts if it could be a way back in, or was written for the attack.
+        // An outsider's file counts if it could be a way back in, or was written for the attack, or
+        // is in the container that an exec session entered.
         let is_requested = self
             .evidence
             .may_be_requested(started_micros(entry), entry.time_unix_micros);
-        if author == Relation::Unrelated && !is_requested && !is_hook(&entry.target) {
+        let is_nearby = self.attacked_cgroups.contains(&facts(entry).cgroup)
+            && entry.time_unix_micros >= self.began_micros;
+        if author == Relation::Unrelated && !(is_requested || is_nearby || is_hook(&entry.target)) {
             return;
         }
 
@@ -373,7 +380,7 @@ impl Tracer {
     }
 
     /// Returns whether an entry comes from the attacked service or container, and isn't part of a
-    /// startup that preceded the incident.
+    /// startup that preceded the incident. An exec session doesn't take over its container.
     fn may_act_for_intruder(&self, entry: &JournalEntry) -> bool {
         let facts = facts(entry);
         if !self.attacked_cgroups.contains(&facts.cgroup) {
@@ -386,6 +393,7 @@ impl Tracer {
                 let uptime = time.saturating_sub(ancestor_started_micros(entry, server));
                 time >= self.began_micros || uptime > LISTENER_STARTUP_NS / 1_000
             }
+            None if !self.sessions.is_empty() => false,
             None => time >= self.began_micros && !facts.container_id.is_empty(),
         }
     }

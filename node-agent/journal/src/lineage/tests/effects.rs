@@ -131,6 +131,21 @@ fn lists_what_a_local_service_wrote_after_a_request() {
 }
 
 #[test]
+fn lists_what_a_planted_script_wrote_during_someone_elses_login() {
+    let (host, intruder, colleague) = two_logins();
+    let mut setup = Setup::new(host);
+    let script = setup.create(intruder, "motd");
+
+    let sshd = setup.host.edit(colleague).parent_pid;
+    let hook = setup.host.fork(sshd.try_into().unwrap());
+    setup.host.edit(hook).session_id = sshd;
+    setup.host.run_script(hook, &script);
+    setup.create(hook, "output");
+
+    assert_eq!(setup.effects(), ["motd", "output"]);
+}
+
+#[test]
 fn name_that_the_journal_cannot_spell_is_still_listed() {
     let (host, intruder, _) = two_logins();
     let mut setup = Setup::new(host);

@@ -224,6 +224,21 @@ fn exec_session_is_a_root_and_excludes_the_rest_of_its_pod() {
 }
 
 #[test]
+fn exec_session_is_not_blamed_for_what_its_pod_drops_and_runs() {
+    let mut host = Host::new(1 << 20);
+    let [app, visitor] = ["app", "sh"].map(|program| run_in_pod(&mut host, program));
+    host.alert(visitor);
+    host.wait(1_000);
+    host.write(app, "/tmp/kw");
+    host.run(app, "/tmp/kw");
+
+    host.check(&["sh"], &["kw"]);
+    let tracer = host.tracer_within(Duration::from_hours(1));
+    let files = tracer.effects.files.all.iter();
+    assert!(files.map(|file| &file.path).any(|path| path == "/tmp/kw"));
+}
+
+#[test]
 fn probe_is_listed_like_any_other_new_process() {
     let mut host = Host::new(1 << 20);
     let app = run_in_pod(&mut host, "app");
