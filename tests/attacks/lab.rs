@@ -370,7 +370,7 @@ fn stolen_key_does_not_inherit_owners_triage_decision() {
     );
     let export = lab.run(&["api", &export]).unwrap();
     assert!(
-        export.contains("resolved it as expected: a new laptop"),
+        export.contains("resolved it as not an attack: a new laptop"),
         "{export}"
     );
 }
@@ -691,7 +691,8 @@ fn long_intrusion_activity_survives_loss_of_agent_and_journal() {
             "/home/deploy/.ssh/id_ed25519",
             "/etc/shadow",
             "/home/deploy/.cache/fonts/k",
-            "/home/deploy/.cache/fonts/e.tgz"
+            "/home/deploy/.cache/fonts",
+            "/home/deploy/.cache"
         ]
     );
 

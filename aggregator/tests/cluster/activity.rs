@@ -532,6 +532,7 @@ fn replicas_stay_apart_and_only_planted_programs_relate_workloads() {
         );
         let (_, details) = fleet.request("", &path, None).await;
         let IncidentDetails {
+            incident,
             mut activity,
             mut related,
             ..
@@ -557,8 +558,10 @@ fn replicas_stay_apart_and_only_planted_programs_relate_workloads() {
         // The agents don't answer, so the files come from the stored activity.
         let (_, assessment) = fleet.request("", &format!("{path}/assessment"), None).await;
         let tiercel_rest::Assessment { effects, .. } = serde_json::from_value(assessment).unwrap();
+        // The other workloads are in the same group, so their hosts are listed too.
         let files = effects
             .into_iter()
+            .filter(|file| incident.hostnames.contains(&file.hostname))
             .filter_map(|file| Some(format!("{} {}", file.container?.pod, file.target)));
         assert_eq!(Vec::from_iter(files), ["app-0 /tmp/kw", "app-1 /tmp/kw"]);
 
