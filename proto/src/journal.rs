@@ -33,6 +33,9 @@ pub const RESPONSE_PAYLOAD_BYTES_MAX: usize = RESPONSE_BYTES_MAX - 64;
 /// Maximum length of each list in an [`Assessment`](crate::v1::Assessment).
 pub const LISTED_MAX: usize = 100;
 
+/// Maximum length of `JournalEntry.ancestor_pids`. It's enough to see past subshells and a double fork.
+pub const ANCESTORS_MAX: usize = 4;
+
 /// The output field that holds journal entries in the alert history. See [`pack`].
 pub const ENTRIES_FIELD: &str = "activity.entries";
 
@@ -137,6 +140,7 @@ impl JournalEntry {
         ] {
             truncate_with_ellipsis(text, bytes_max);
         }
+        self.ancestor_pids.truncate(ANCESTORS_MAX);
         if let Some(connection) = &mut self.connection {
             truncate_with_ellipsis(&mut connection.client, bytes_max);
             truncate_with_ellipsis(&mut connection.server, bytes_max);

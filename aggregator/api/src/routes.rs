@@ -364,6 +364,13 @@ fn agents() -> Vec<Endpoint> {
         route(POST, "/agents", "Join as agent", Public, agent_tokens::join).stable(),
         route(GET, "/agents/{name}", "Get agent", Read, agents::show),
         route(
+            GET,
+            "/agents/{name}/response",
+            "Get response mode",
+            Read,
+            incidents::show_response_mode,
+        ),
+        route(
             DELETE,
             "/agents/{name}",
             "Remove agent",

@@ -139,24 +139,32 @@ fn logins(
         });
 
         let command = &outgoing.command_line;
+        let login = |details| rest::Effect {
+            kind: EffectKind::Login,
+            target: connection.server.clone(),
+            hostname: site.agent.to_string(),
+            container: None,
+            command: command.clone(),
+            relation: if outgoing.is_tracked {
+                rest::LineageRelation::Descendant
+            } else {
+                rest::LineageRelation::Inferred
+            },
+            destination: destination.map(|(site, _)| site.agent.to_string()),
+            details,
+        };
         if let Some((Site { agent, .. }, _)) = destination {
             let details =
                 format!("opened by {command}; what is left of it on {agent} is listed here");
-            by_server.insert(&connection.server, details);
+            by_server.insert(&connection.server, login(details));
         } else if outgoing.is_ssh {
             let details = format!("attempted by {command}; check that host yourself");
-            by_server.entry(&connection.server).or_insert(details);
+            by_server
+                .entry(&connection.server)
+                .or_insert(login(details));
         }
     }
-
-    let describe = |(server, details): (&String, String)| rest::Effect {
-        kind: EffectKind::Login,
-        target: server.clone(),
-        hostname: site.agent.to_string(),
-        container: None,
-        details,
-    };
-    by_server.into_iter().map(describe).collect()
+    by_server.into_values().collect()
 }
 
 /// A node can have several sites, each of which lists the processes of the others.

@@ -95,8 +95,9 @@ impl Attack {
                     kind: EffectKind::EntryPoint,
                     target: origin.describe(),
                     hostname: sender.name.to_string(),
-                    container: None,
                     details: "the attack can start here again".to_owned(),
+                    relation: rest::LineageRelation::Server,
+                    ..rest::Effect::default()
                 });
             }
         }

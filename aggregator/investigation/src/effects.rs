@@ -8,7 +8,7 @@ use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::{self, Relation, effect};
 use tiercel_rest::{self as rest, EffectKind};
 
-use crate::describe::{alert_container, describe_container};
+use crate::describe::{alert_container, describe_container, describe_relation};
 use crate::evidence::JournalRecord;
 
 const UNVERIFIED: &str = "; it may no longer exist";
@@ -44,6 +44,9 @@ pub(crate) fn from_agent(effect: &v1::Effect, hostname: &str) -> rest::Effect {
         target: effect.target.clone(),
         hostname: hostname.to_owned(),
         container: effect.container.as_ref().map(describe_container),
+        command: effect.command_line.clone(),
+        relation: describe_relation(effect.relation()),
+        destination: None,
         details,
     }
 }
@@ -117,6 +120,9 @@ fn locate(alert: &Alert, kind: EffectKind, path: &str, details: String) -> rest:
         target: node_path.unwrap_or(path).to_owned(),
         hostname: alert.hostname.to_string(),
         container: alert_container(alert).filter(|_| node_path.is_none()),
+        command: alert.command().unwrap_or_default().to_owned(),
+        relation: rest::LineageRelation::Descendant,
+        destination: None,
         details,
     }
 }

@@ -85,6 +85,10 @@ pub(super) fn process_id(key: ProcessKey) -> ProcessId {
     (u64::from(*BOOT) << u32::BITS).wrapping_add(ticks << PID_BITS | u64::from(key.pid))
 }
 
+pub(super) fn pid(process: ProcessId) -> u32 {
+    u32::try_from(process % (1 << PID_BITS)).unwrap_or_default()
+}
+
 pub(super) fn started_micros(entry: &JournalEntry) -> u64 {
     entry.started_unix_millis.saturating_mul(1_000)
 }

@@ -477,8 +477,7 @@ impl FollowedOrigin {
             lost_entries("too_much_activity").increment(skipped);
             self.last_gap_micros = now_micros;
 
-            let reason =
-                format!("too much activity from this origin; {skipped} entries were not sent");
+            let reason = format!("too much activity; {skipped} entries were not sent");
             self.push(gap(now_micros, reason));
         }
     }

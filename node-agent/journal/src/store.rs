@@ -658,7 +658,7 @@ impl Store {
             self.report_deletion()?;
         }
         if has_evicted_excess {
-            let mut eviction = gap(micros(now()), "old entries from busy origins were deleted");
+            let mut eviction = gap(micros(now()), "old entries were deleted to make room");
             eviction.set_kind(Kind::Eviction);
             self.append(&[eviction])?;
         }

@@ -539,7 +539,7 @@ fn loop_is_rate_limited_without_hiding_new_commands() {
     assert_eq!((sent.len(), &*sent[1_000]), (1_001, "scp secrets away"));
     assert_eq!(
         send(&mut follower, 3 * MINUTE, Outcome::Stored),
-        ["too much activity from this origin; 4000 entries were not sent"]
+        ["too much activity; 4000 entries were not sent"]
     );
 }
 

@@ -135,7 +135,7 @@ impl<'a> Incident<'a> {
                 .map_or_else(|| self.only_container(action), Ok)
                 .map(Some),
             Target::Login if !self.is_login() && !self.is_exec_session() => {
-                Err(Verdict::rejected("the incident's origin is not a login"))
+                Err(Verdict::rejected("the incident didn't start with a login"))
             }
             Target::Login => Ok(named.filter(|process| {
                 is_shared_session(process) && self.own_origin(process).is_some()

@@ -108,6 +108,13 @@ pub struct Command {
     pub hostname: String,
     /// The container that the process ran in, if any.
     pub container: Option<Container>,
+    /// The PID of the last run on the host. Absent if the alert has no process.
+    pub pid: Option<u32>,
+    /// The index of the command that started this one, or of the nearest ancestor that is listed.
+    /// It always comes earlier in the list.
+    pub parent: Option<usize>,
+    /// For a command without a `parent`, the command lines of its known ancestors, oldest first.
+    pub ancestors: Vec<String>,
     /// The effective user.
     pub user: String,
     /// The command line, or a description of the alert if the alert has no process.

@@ -55,6 +55,8 @@ pub struct Agent {
     pub last_heartbeat_at: String,
     /// The agent's Tiercel version.
     pub version: String,
+    /// The host's IP addresses.
+    pub addresses: Vec<String>,
     /// Kernel release.
     pub kernel: String,
     /// Boot ID of the machine.

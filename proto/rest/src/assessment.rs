@@ -8,8 +8,8 @@ use crate::string_enum::string_enum;
 use crate::{Container, HostResponse, LineageRelation, ResponseTarget};
 
 /// What no assessment can show.
-pub const BLIND_SPOTS: &str =
-    "These lists can't show code that runs inside an older process, or what the journal missed.";
+pub const BLIND_SPOTS: &str = "These lists can't show code inside an older process, most files that \
+    untracked processes changed, or what the journal missed.";
 
 /// What is left of an attack, according to the agents. It covers the unresolved incidents in the
 /// incident's group, and the logins that they opened on other hosts. It never proves a host clean.
@@ -150,6 +150,12 @@ pub struct Effect {
     pub hostname: String,
     /// The container, if any.
     pub container: Option<Container>,
+    /// The command line of the process that caused it, or empty.
+    pub command: String,
+    /// How that process relates to the incident's lineage.
+    pub relation: LineageRelation,
+    /// For a login, the monitored host that it opened on.
+    pub destination: Option<String>,
     /// Who caused it and what isn't known, such as `changed by tee /etc/cron.d/x`.
     pub details: String,
 }

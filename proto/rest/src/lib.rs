@@ -72,9 +72,7 @@ pub use findings::{Duplicates, Finding, FindingIncident, Findings, StreamEvent, 
 pub use incidents::decisions::{
     DecisionAction, DecisionResult, NewDecision, NewSilenceProposal, SeenIncident, SilenceProposal,
 };
-pub use incidents::queue::{
-    IncidentGroup, OmittedGroups, Queue, QueueCounts, QueueIncident, QueueRule,
-};
+pub use incidents::queue::{IncidentGroup, OmittedGroups, Queue, QueueCounts, QueueIncident};
 pub use incidents::watches::{NewWatches, Watch, WatchCandidate, WatchCandidates, Watches};
 pub use incidents::{
     Advice, Classification, Incident, IncidentDetails, IncidentRule, IncidentStatus, Incidents,

@@ -1,7 +1,7 @@
 //! Looks up alerts in the history and renders them as JSON.
 
 use serde_json::{Map, Value, json};
-use tiercel_alert::ProcessSummary;
+use tiercel_alert::{Alert, ProcessSummary};
 use tiercel_history::{HistoryAlert, Query};
 use tiercel_proto::AlertId;
 use tiercel_rest as rest;
@@ -12,6 +12,14 @@ use crate::auth::Principal;
 use crate::blocking::run_blocking;
 use crate::resources::to_rest;
 use crate::{Api, ApiError};
+
+/// Parses a stored alert and attaches its processes.
+pub(crate) fn parse(stored: &HistoryAlert) -> Option<Alert> {
+    Some(Alert {
+        processes: stored.processes.clone(),
+        ..Alert::from_falco_json(&stored.alert_json).ok()?
+    })
+}
 
 /// Parses a comma-separated column list. Returns `None` if it is empty.
 pub(crate) fn parse_columns(text: &str) -> Option<Vec<String>> {

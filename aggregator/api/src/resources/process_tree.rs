@@ -1,7 +1,7 @@
 //! Builds a process tree from the process ancestry in alerts.
 
 use std::cmp::Reverse;
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 
 use tiercel_alert::{Alert, ProcessSummary};
 use tiercel_history::HistoryAlert;
@@ -12,26 +12,21 @@ use tiercel_state::{UnixMillis, rfc3339};
 use crate::resources::to_rest;
 
 /// Merges the processes of the `primary` and `related` alerts into a tree, which may have multiple
-/// roots. Returns the processes in depth-first order, along with the position of each `primary`
+/// roots. Returns the processes in depth-first order, along with the position of the `primary`
 /// alert's process in that list.
 pub(crate) fn build<'a>(
-    primary: &'a [HistoryAlert],
+    primary: &'a HistoryAlert,
     related: impl Iterator<Item = &'a HistoryAlert>,
-) -> (Vec<rest::Process>, Vec<Option<usize>>) {
+) -> (Vec<rest::Process>, Option<usize>) {
     let mut tree = Tree::default();
-    let nodes: Vec<_> = primary.iter().map(|alert| tree.add(alert)).collect();
-    let seen: HashSet<_> = primary.iter().map(|alert| alert.cursor).collect();
-    for alert in related.filter(|alert| !seen.contains(&alert.cursor)) {
+    let node = tree.add(primary);
+    for alert in related.filter(|alert| alert.cursor != primary.cursor) {
         tree.add(alert);
     }
 
     tree.bridge_gaps();
     let (processes, positions) = tree.depth_first();
-    let primary_positions = nodes
-        .into_iter()
-        .map(|node| Some(positions[node?]))
-        .collect();
-    (processes, primary_positions)
+    (processes, node.map(|node| positions[node]))
 }
 
 #[derive(Debug, Default)]
@@ -220,8 +215,7 @@ mod tests {
             .zip(script.trim().lines())
             .map(|(number, line)| alert(number, line))
             .collect();
-        let (processes, alert_positions) = build(&alerts[..1], alerts.iter());
-        let primary_position = alert_positions[0];
+        let (processes, primary_position) = build(&alerts[0], alerts.iter());
 
         // `RULExCOUNT` shows a process's alerts, `<` marks the first alert's process, and `…` marks
         // an indirect child.

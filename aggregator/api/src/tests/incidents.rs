@@ -253,12 +253,12 @@ async fn backup_on_three_hosts_is_one_group_and_one_thread() {
 
     let groups = groups(&scenario).await;
     assert_eq!(
-        json!([groups.len(), groups[0]["total"], groups[0]["findings"]]),
+        json!([groups.len(), groups[0]["total"], groups[0]["alerts"]]),
         json!([1, 3, 9])
     );
     assert_eq!(
-        groups[0]["activity"],
-        "tar czf /backup/etc.tgz /etc → /etc/shadow"
+        groups[0]["summary"],
+        r#"Scheduled job "tar czf /backup/etc.tgz /etc" on db-1 accessed /etc/shadow."#
     );
 
     let messages: HashSet<_> = scenario
@@ -292,7 +292,6 @@ async fn group_highlights_incident_with_additional_rules() {
         pluck(incidents, "/additional_rules"),
         json!([["Login key added"], [], []])
     );
-    assert_eq!(pluck(items(&group["rules"]), "/incidents"), json!([3, 1]));
 }
 
 /// Agent `lab-7` floods the cluster. Half of its alerts have unique job names, so each one creates
@@ -349,7 +348,7 @@ async fn flooding_sender_does_not_push_others_off_first_page() {
 
     let shared = groups
         .iter()
-        .find(|group| group["rules"][0]["name"] == "Web shell")
+        .find(|group| group["rule"] == "Web shell")
         .unwrap();
     assert!(items(&pluck(items(&shared["incidents"]), "/location")).contains(&json!("web-1")));
 }

@@ -457,12 +457,22 @@ async fn proposal_with_an_oversized_matcher_is_rejected() {
 async fn rejects_options_that_do_not_apply_to_origin() {
     let mut scenario = Scenario::new();
     scenario.send(&backup_alerts(60, &["db-1"]));
-    assert_rejected(&scenario, json!({"administration": true}), "not a login").await;
-    assert_rejected(&scenario, json!({"addresses": ["*"]}), "not an SSH login").await;
+    assert_rejected(
+        &scenario,
+        json!({"administration": true}),
+        "start with a login",
+    )
+    .await;
+    assert_rejected(
+        &scenario,
+        json!({"addresses": ["*"]}),
+        "start with an SSH login",
+    )
+    .await;
     assert_rejected(&scenario, json!({"hosts": []}), "empty").await;
 
     scenario.send(&recorded_alerts("deployment", &[]));
-    assert_rejected(&scenario, json!({}), "different origins").await;
+    assert_rejected(&scenario, json!({}), "different ways").await;
 }
 
 #[tokio::test]
@@ -650,6 +660,40 @@ async fn timeline_includes_silenced_alerts_from_same_origin() {
         ])
     );
     assert_eq!(incident["alerts"], 2);
+}
+
+#[tokio::test]
+async fn assessment_includes_the_selected_incidents() {
+    let mut scenario = Scenario::new();
+    scenario.send(&recorded_alerts("web-shell", &[]));
+    let id = async |condition| text(&scenario.incident(condition).await["id"]).to_owned();
+    let path = format!(
+        "/incidents/{}/assessment",
+        id("origin.kind = service").await
+    );
+
+    let gaps = async |with| scenario.get(&path, &[("with", with)]).await["gaps"].to_string();
+    let login = id("hostname = db-1").await;
+    assert!(!gaps("").await.contains("db-1"));
+    assert!(gaps(&login).await.contains("Couldn't check db-1"));
+}
+
+#[tokio::test]
+async fn assessment_covers_a_host_whose_alerts_arrived_in_another_order() {
+    let mut scenario = Scenario::new();
+    let mut alerts = recorded_alerts("stolen-key", &[]);
+    scenario.send(&alerts);
+    alerts.reverse();
+    for alert in &mut alerts {
+        alert.hostname = "other-1".into();
+    }
+    scenario.send(&alerts);
+    assert_eq!(scenario.get("/queue", &[]).await["open"]["groups"], 2);
+
+    let incident = scenario.incident("hostname != other-1").await;
+    let path = format!("/incidents/{}/assessment", text(&incident["id"]));
+    let gaps = scenario.get(&path, &[]).await["gaps"].to_string();
+    assert!(gaps.contains("Couldn't check other-1"), "{gaps}");
 }
 
 #[tokio::test]

@@ -321,7 +321,7 @@ impl Target {
         match self {
             Self::Incidents(_) => {
                 "Acknowledge these incidents to show that you're working on them. Repeat alerts \
-                 won't send notifications, but new findings will."
+                 won't send notifications, but different ones will."
             }
             Self::Silences(_) => "Silence notifications for these alerts for 2 hours.",
         }

@@ -212,6 +212,7 @@ fn to_rest_agent(
         expected: agent.is_expected,
         last_heartbeat_at: rfc3339(agent.last_heartbeat_at),
         version: report.version.to_string(),
+        addresses: report.addresses.iter().map(ToString::to_string).collect(),
         kernel: report.kernel.to_string(),
         boot_id: report.boot_id.to_string(),
         rules_sha256: report.rules_sha256.to_string(),

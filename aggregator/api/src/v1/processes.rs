@@ -77,11 +77,10 @@ pub(crate) async fn tree(
     }
 
     // The page is sorted newest first, but the tree is built oldest first.
-    let (processes, process_indexes) =
-        process_tree::build(std::slice::from_ref(&alert), page.alerts.iter().rev());
+    let (processes, alerted) = process_tree::build(&alert, page.alerts.iter().rev());
     Ok(Json(rest::ProcessTree {
         processes,
-        alerted: process_indexes[0],
+        alerted,
         complete,
     }))
 }

@@ -8,7 +8,7 @@ use axum::extract::State;
 use rustc_hash::FxHashMap;
 use schemars::JsonSchema;
 use serde::Deserialize;
-use tiercel_alert::{Alert, IncidentGroupKey, OriginKind, Priority, Tactics};
+use tiercel_alert::{Alert, IncidentGroupKey, OriginKind, Priority};
 use tiercel_history::Filter;
 use tiercel_proto::AlertId;
 use tiercel_proto::error::Chain;
@@ -34,9 +34,10 @@ const INCIDENTS_MAX: usize = 600;
 const GROUP_INCIDENTS_MIN: usize = 5;
 
 /// Limits on the rules and assignees listed for a group. The incident page shows the rest.
-const RULES_MAX: usize = 12;
 const ADDITIONAL_RULES_MAX: usize = 3;
 const ASSIGNEES_MAX: usize = 5;
+/// A group's sentence is based on the first alerts of this many rules.
+const SUMMARIZED_RULES_MAX: usize = 6;
 /// Sender-controlled strings are truncated to this length to fit in a table row.
 const TEXT_BYTES_MAX: usize = 160;
 
@@ -55,15 +56,7 @@ pub(crate) struct QueueQuery {
 struct Group<'a> {
     incidents: Vec<&'a Incident>,
     priority: Priority,
-    tactics: Tactics,
     last_at: UnixMillis,
-}
-
-/// A rule, aggregated across a group's incidents.
-struct GroupRule<'a> {
-    name: &'a str,
-    priority: Priority,
-    incident_count: usize,
 }
 
 /// Returns the queue. Search parameters restrict it to incidents with a matching alert.
@@ -93,7 +86,7 @@ pub(crate) async fn show(
     Ok(Json(queue.await?))
 }
 
-/// Groups the incidents and, for each group, loads an example alert that matches `scope_filter`.
+/// Groups the incidents and, for each group, summarizes the alerts that match `scope_filter`.
 /// Performs blocking I/O.
 fn describe_queue(
     api: &Api,
@@ -116,14 +109,11 @@ fn describe_queue(
         omitted.extend(truncated.omitted);
     }
 
-    let activities = read_activities(api, &shown, scope_filter);
+    let examples = read_examples(api, &shown, scope_filter);
     let undelivered = incidents::undelivered_receivers(api);
     let incidents_max = incidents_per_group(&shown);
     let groups = shown.iter().map(|group| rest::IncidentGroup {
-        activity: activities
-            .get(&group.example_alert_id())
-            .cloned()
-            .unwrap_or_default(),
+        summary: group.summarize(&examples),
         undelivered: group.undelivered_receivers(&undelivered),
         ..group.describe(incidents_max)
     });
@@ -202,16 +192,16 @@ fn incidents_per_group(groups: &[&Group<'_>]) -> usize {
         .unwrap_or(GROUP_INCIDENTS_MIN)
 }
 
-/// Returns an activity summary for each group's example alert, keyed by alert ID. Errors are logged
+/// Returns the groups' example alerts, keyed by alert ID. Errors are logged
 /// and ignored because the queue must work without the history. Performs blocking I/O.
-fn read_activities(
+fn read_examples(
     api: &Api,
     groups: &[&Group<'_>],
     scope_filter: &Filter,
-) -> HashMap<AlertId, String> {
+) -> HashMap<AlertId, Alert> {
     let ids: Vec<AlertId> = groups
         .iter()
-        .map(|group| group.example_alert_id())
+        .flat_map(|group| group.example_alert_ids())
         .collect();
     let mut examples = Vec::new();
     if let Err(error) = api.find_alerts(&ids, scope_filter, &mut examples) {
@@ -220,10 +210,7 @@ fn read_activities(
 
     examples
         .iter()
-        .filter_map(|stored| {
-            let alert = Alert::from_falco_json(&stored.alert_json).ok()?;
-            Some((stored.alert_id, truncate_text(&alert.activity())))
-        })
+        .filter_map(|stored| Some((stored.alert_id, alerts::parse(stored)?)))
         .collect()
 }
 
@@ -241,18 +228,11 @@ impl<'a> Group<'a> {
             )
         });
 
-        let mut tactics = Tactics::default();
-        let mut last_at = UnixMillis::default();
-        for incident in &incidents {
-            tactics = tactics.union(incident.tactics);
-            last_at = last_at.max(incident.last_at);
-        }
-
+        let last_at = incidents.iter().map(|incident| incident.last_at).max();
         Self {
             priority: incidents[0].priority,
             incidents,
-            tactics,
-            last_at,
+            last_at: last_at.unwrap_or_default(),
         }
     }
 
@@ -266,16 +246,17 @@ impl<'a> Group<'a> {
             .flat_map(|incident| &incident.contributors)
     }
 
-    /// Picks the alert that represents the group. In the group's first incident, this is the first
-    /// alert from the first rule with priority Warning or higher, or else the alert that opened the
-    /// incident.
-    fn example_alert_id(&self) -> AlertId {
-        let incident = self.first();
-        let rule = incident
-            .rules
-            .iter()
-            .find(|rule| rule.priority.is_at_least(Priority::Warning));
-        rule.map_or(incident.id, |rule| rule.first_alert)
+    /// Returns the first alert of each of the first incident's most severe rules.
+    fn example_alert_ids(&self) -> impl Iterator<Item = AlertId> {
+        let mut rules = Vec::from_iter(&self.first().rules);
+        rules.sort_by_key(|rule| rule.priority);
+        rules.truncate(SUMMARIZED_RULES_MAX);
+        rules.into_iter().map(|rule| rule.first_alert)
+    }
+
+    fn summarize(&self, examples: &HashMap<AlertId, Alert>) -> String {
+        let alerts = self.example_alert_ids().filter_map(|id| examples.get(&id));
+        tiercel_notify::summarize(&self.first().origin, &Vec::from_iter(alerts))
     }
 
     fn undelivered_receivers(
@@ -291,7 +272,7 @@ impl<'a> Group<'a> {
         receivers.into_iter().cloned().collect()
     }
 
-    /// Converts the group to its REST representation, leaving `activity` and `undelivered` empty.
+    /// Converts the group to its REST representation, leaving `summary` and `undelivered` empty.
     fn describe(&self, incidents_max: usize) -> rest::IncidentGroup {
         let all = || self.incidents.iter().copied();
         let assignees: BTreeSet<&str> = all()
@@ -299,11 +280,11 @@ impl<'a> Group<'a> {
             .collect();
         let first_at = all().map(|incident| incident.first_at).min();
 
-        let rules = self.rules();
-        let incidents_by_rule: FxHashMap<&str, usize> = rules
-            .iter()
-            .map(|rule| (rule.name, rule.incident_count))
-            .collect();
+        let most_severe = self.first().rules.iter().min_by_key(|rule| rule.priority);
+        let mut incidents_by_rule: FxHashMap<&str, usize> = FxHashMap::default();
+        for rule in all().flat_map(|incident| &incident.rules) {
+            *incidents_by_rule.entry(&rule.name).or_default() += 1;
+        }
         let listed = truncate(all().collect(), incidents_max, |incident| {
             &incident.contributors
         });
@@ -317,10 +298,8 @@ impl<'a> Group<'a> {
             status: to_rest::incident_status(self.first().status),
             name: self.name(),
             priority: to_rest::priority(self.priority),
-            tactics: self.tactics.names().map(str::to_owned).collect(),
-            rules: describe_most_severe(&rules),
-            rules_total: rules.len(),
-            activity: String::new(),
+            summary: String::new(),
+            rule: most_severe.map_or_else(String::new, |rule| truncate_text(&rule.name)),
             assignees: assignees
                 .into_iter()
                 .take(ASSIGNEES_MAX)
@@ -329,7 +308,6 @@ impl<'a> Group<'a> {
             first_seen: rfc3339(first_at.unwrap_or_default()),
             last_seen: rfc3339(self.last_at),
             alerts: all().map(|incident| incident.alerts).sum(),
-            findings: all().map(Incident::finding_count).sum(),
             undelivered: Vec::new(),
             incidents: listed.collect(),
             total: self.incidents.len(),
@@ -389,28 +367,6 @@ impl<'a> Group<'a> {
         format!("{count} exec sessions by {users} in {pod}{others}")
     }
 
-    /// Returns the first incident's rules in order, followed by any additional rules from the other
-    /// incidents.
-    fn rules(&self) -> Vec<GroupRule<'a>> {
-        let mut rules = Vec::new();
-        let mut indexes: FxHashMap<&str, usize> = FxHashMap::default();
-        for rule in self.incidents.iter().flat_map(|incident| &incident.rules) {
-            let index = *indexes.entry(&rule.name).or_insert(rules.len());
-            if index == rules.len() {
-                rules.push(GroupRule {
-                    name: &rule.name,
-                    priority: rule.priority,
-                    incident_count: 0,
-                });
-            }
-
-            let entry = &mut rules[index];
-            entry.priority = entry.priority.most_severe(rule.priority);
-            entry.incident_count += 1;
-        }
-        rules
-    }
-
     fn describe_incident(
         &self,
         incident: &Incident,
@@ -437,24 +393,6 @@ impl<'a> Group<'a> {
                 .collect(),
         }
     }
-}
-
-/// Returns the [`RULES_MAX`] most severe rules in their original order.
-fn describe_most_severe(rules: &[GroupRule<'_>]) -> Vec<rest::QueueRule> {
-    let mut indexes: Vec<usize> = (0..rules.len()).collect();
-    indexes.sort_by_key(|index| rules[*index].priority);
-    indexes.truncate(RULES_MAX);
-    indexes.sort_unstable();
-
-    indexes
-        .into_iter()
-        .map(|index| &rules[index])
-        .map(|rule| rest::QueueRule {
-            name: truncate_text(rule.name),
-            priority: to_rest::priority(rule.priority),
-            incidents: rule.incident_count,
-        })
-        .collect()
 }
 
 /// Returns the label that distinguishes an incident from the rest of its group.

@@ -366,7 +366,7 @@ fn status(event: &NotificationEvent) -> Option<String> {
             let status = match classification {
                 None => "Resolved",
                 Some(Classification::TruePositive) => "Resolved as an attack",
-                Some(Classification::Benign) => "Resolved as expected",
+                Some(Classification::Benign) => "Resolved as not an attack",
                 Some(Classification::FalsePositive) => "Resolved as a false positive",
             };
             (status, by, note)

@@ -188,9 +188,9 @@ fn queue_table(groups: &[IncidentGroup]) -> Table {
         "LAST SEEN",
         "INCIDENTS",
         "ORIGIN",
-        "RULES",
+        "RULE",
     ])
-    .with_wide_columns(&["ASSIGNEES", "FIRST INCIDENT", "ACTIVITY"]);
+    .with_wide_columns(&["ASSIGNEES", "FIRST INCIDENT", "SUMMARY"]);
 
     for group in groups {
         table.row(&[
@@ -200,36 +200,13 @@ fn queue_table(groups: &[IncidentGroup]) -> Table {
             &group.last_seen,
             &group.total.to_string(),
             &group.name,
-            &format_group_rules(group),
+            &group.rule,
             &group.assignees.join(", "),
             &optional(group.incidents.first().map(|incident| &incident.id)),
-            &group.activity,
+            &group.summary,
         ]);
     }
     table
-}
-
-/// Lists a group's rules, with a count for any rule that fired in only some of its incidents.
-fn format_group_rules(group: &IncidentGroup) -> String {
-    let mut parts = Vec::new();
-    for rule in &group.rules {
-        if rule.incidents < group.total {
-            parts.push(format!(
-                "{} (only {} of {})",
-                rule.name, rule.incidents, group.total
-            ));
-        } else {
-            parts.push(rule.name.clone());
-        }
-    }
-
-    if group.rules_total > group.rules.len() {
-        parts.push(format!(
-            "and {} more",
-            group.rules_total - group.rules.len()
-        ));
-    }
-    parts.join(", ")
 }
 
 async fn list(
@@ -493,17 +470,5 @@ mod tests {
             "  2026-11-23T10:30:00.000Z  ada resolved it as an attack: reinstalled",
         ];
         assert_eq!(format_report(&details.unwrap(), None), expected);
-    }
-
-    #[test]
-    fn group_shows_counts_for_partially_shared_rules() {
-        let group = from_value(json!({
-            "total": 12, "rules_total": 3,
-            "rules": [{"name": "Read", "incidents": 12}, {"name": "Miner", "incidents": 1}],
-        }));
-        assert_eq!(
-            format_group_rules(&group.unwrap()),
-            "Read, Miner (only 1 of 12), and 1 more"
-        );
     }
 }

@@ -20,7 +20,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use tiercel_alert::{Redactor, SharedSession, Text};
 use tiercel_detection::event::cgroup::outermost_unit;
 use tiercel_detection::event::{LINEAGE_DEPTH_MAX, ProcessKey};
-use tiercel_proto::journal::SERVER_LOOKBACK_MICROS;
+use tiercel_proto::journal::{ANCESTORS_MAX, SERVER_LOOKBACK_MICROS};
 use tiercel_proto::v1::journal_entry::Kind;
 use tiercel_proto::v1::lineage_facts::{Event, Role};
 use tiercel_proto::v1::{JournalEntry, LineageRoots, OriginFields, Relation};
@@ -31,7 +31,8 @@ use self::gaps::Gaps;
 use self::logins::Logins;
 use crate::entry::{EntryBuilder, JOURNAL_ORIGIN, decode_origin, encode_origin};
 use crate::facts::{
-    ProcessId, TICK_MICROS, ancestor_started_micros, facts, is_hook, process_id, started_micros,
+    ProcessId, TICK_MICROS, ancestor_started_micros, facts, is_hook, pid, process_id,
+    started_micros,
 };
 use crate::outline::Outline;
 use crate::root::LISTENER_STARTUP_NS;
@@ -116,7 +117,9 @@ impl Attribution {
     /// Returns the entry as it's sent to the cluster, if it belongs in `origin`'s activity.
     pub(crate) fn activity(&self, entry: &JournalEntry, origin: &Bytes) -> Option<JournalEntry> {
         let is_relevant = self.is_member() || entry.origin == *origin || entry.kind() == Kind::Gap;
+        let ancestors = facts(entry).ancestors.iter().take(ANCESTORS_MAX);
         (is_relevant && entry.kind() != Kind::Lineage).then(|| JournalEntry {
+            ancestor_pids: ancestors.copied().map(pid).collect(),
             relation: self.relation.into(),
             evidence: self.evidence.as_deref().unwrap_or_default().to_owned(),
             facts: None,

@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::activity::Activity;
 use crate::alerts::{Alert, Priority};
-use crate::processes::ProcessTree;
 use crate::string_enum::string_enum;
 
 /// One page of incidents.
@@ -184,8 +183,6 @@ pub struct IncidentDetails {
     /// The incident's commands, whether or not they triggered alerts, and the information
     /// derived from them. Empty if the request sets `activity=false`.
     pub activity: Activity,
-    /// The processes that appear in the incident's alerts.
-    pub tree: ProcessTree,
     /// Why the timeline is incomplete. Absent if it is complete.
     pub missing: Option<String>,
 }
@@ -299,6 +296,4 @@ pub struct TimelineEntry {
     pub object: Option<String>,
     /// The user that the process ran as, plus the login user if different.
     pub user: Option<String>,
-    /// Index of the alerting process in `tree.processes`.
-    pub process: Option<usize>,
 }

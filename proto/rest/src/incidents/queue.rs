@@ -60,15 +60,11 @@ pub struct IncidentGroup {
     pub name: String,
     /// Highest priority among the incidents.
     pub priority: Priority,
-    /// The incidents' MITRE ATT&CK tactics, in kill chain order.
-    pub tactics: Vec<String>,
-    /// The 12 most severe rules, ordered by first alert.
-    pub rules: Vec<QueueRule>,
-    /// Total number of rules, including any omitted from `rules`.
-    pub rules_total: usize,
-    /// The command that triggered the group's first incident, and the file or address that it
-    /// accessed. Empty if the triggering alert is not in the history.
-    pub activity: String,
+    /// What happened in the group's first incident, in one sentence. Empty if its alerts aren't in
+    /// the history.
+    pub summary: String,
+    /// The most severe rule in the group's first incident.
+    pub rule: String,
     /// The first five users assigned to incidents in the group.
     pub assignees: Vec<String>,
     /// When the cluster accepted the first alert.
@@ -77,8 +73,6 @@ pub struct IncidentGroup {
     pub last_seen: String,
     /// Number of alerts.
     pub alerts: u64,
-    /// Number of findings.
-    pub findings: u64,
     /// Receivers with a pending or failed notification for the group.
     pub undelivered: Vec<String>,
     /// The incidents. The most severe ones and those with `additional_rules` come first. A response
@@ -86,18 +80,6 @@ pub struct IncidentGroup {
     pub incidents: Vec<QueueIncident>,
     /// Total number of incidents, including any omitted from `incidents`.
     pub total: usize,
-}
-
-/// A rule that matched in an incident group.
-#[derive(Debug, Clone, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct QueueRule {
-    /// Name of the rule.
-    pub name: String,
-    /// Highest priority among the rule's alerts.
-    pub priority: Priority,
-    /// Number of incidents that matched this rule. May be less than the group's `total`.
-    pub incidents: usize,
 }
 
 /// An incident in a group.

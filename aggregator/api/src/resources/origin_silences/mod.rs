@@ -232,7 +232,7 @@ fn derive_proposal(
         is_login && !administration_rules.is_disjoint(&activity.all_rules);
     let is_administration = request.administration.unwrap_or(looks_like_administration);
     if is_administration && !is_login {
-        let reason = "the origin is not a login";
+        let reason = "the incident didn't start with a login";
         return Err(ApiError::invalid_parameter(
             "administration",
             reason,
@@ -377,7 +377,7 @@ fn group_by_selector(
     let error = |reason: &str| rejected(format!("cannot silence {origin}: {reason}"));
 
     if origin.kind == OriginKind::Overflow {
-        return Err(error("its alerts have many different origins"));
+        return Err(error("its alerts come from many different places"));
     }
     if variants.is_empty() && !incident.priority.is_at_least(Priority::Notice) {
         return Err(error("its alerts are below notice priority"));
@@ -389,7 +389,7 @@ fn group_by_selector(
     let mut by_selector: BTreeMap<Selector, Selection> = BTreeMap::new();
     for variant in variants {
         let selector = select(origin.kind, variant)
-            .ok_or_else(|| error("its alerts have no origin fields"))?;
+            .ok_or_else(|| error("its alerts don't name a login, job, service or workload"))?;
         let program = selector
             .program_field
             .map(|field| variant.value(field).to_owned());
@@ -697,8 +697,9 @@ impl Activity {
     fn merge(&mut self, other: Self) -> Result<(), ApiError> {
         if self.selector != other.selector {
             return Err(ApiError::Rejected {
-                message: "the incidents have different origins".to_owned(),
-                hint: "a silence covers one origin, so resolve them separately".to_owned(),
+                message: "the incidents started in different ways".to_owned(),
+                hint: "a silence covers one login, job or service, so resolve them separately"
+                    .to_owned(),
             });
         }
 
@@ -728,7 +729,7 @@ impl Activity {
                 .ok_or_else(|| {
                     ApiError::invalid_parameter(
                         "addresses",
-                        "the origin is not an SSH login",
+                        "the incident didn't start with an SSH login",
                         "omit this parameter",
                     )
                 })?;
@@ -782,7 +783,7 @@ impl Activity {
             .is_ok_and(|address: IpAddr| address.is_loopback());
         if origin.kind == OriginKind::Login && (is_loopback || !is_remote_login(origin)) {
             warnings.push(format!(
-                "anyone who can log in as {} may be able to use this origin, from any address",
+                "anyone who can log in as {} may be able to use this session, from any address",
                 origin.user
             ));
         }

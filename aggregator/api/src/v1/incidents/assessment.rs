@@ -1,14 +1,20 @@
 //! Asks the agents what is left of an attack.
 
 use std::collections::btree_map::{BTreeMap, Entry};
+use std::sync::Arc;
 use std::time::Duration;
 
+use axum::extract::State;
 use futures::future::join_all;
+use schemars::JsonSchema;
+use serde::Deserialize;
+use tiercel_alert::Priority;
 use tiercel_detection::search::SearchCondition;
 use tiercel_investigation::assessment::{Answer, Viewer, combine};
 use tiercel_investigation::attack::{Attack, Site};
 use tiercel_investigation::describe::format_time;
 use tiercel_investigation::links::NodesByAddress;
+use tiercel_proto::AlertId;
 use tiercel_proto::response::{Action, Target};
 use tiercel_proto::v1::{self, OriginFields, agent_request, agent_response};
 use tiercel_rest as rest;
@@ -19,6 +25,7 @@ use super::report::Report;
 use crate::auth::Principal;
 use crate::resources::activity::{failure_reason, scope_error, selects_whole_hosts};
 use crate::resources::incidents;
+use crate::server::extract::{Json, Path};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. An agent that isn't connected fails at once.
@@ -29,6 +36,13 @@ const INCIDENTS_MAX: usize = 32;
 
 /// How many logins in a row are followed from one node to the next.
 const HOPS_MAX: usize = 4;
+
+/// Incidents that the user considers part of the attack, although they aren't in its group.
+#[derive(Debug, Default, Deserialize, JsonSchema)]
+pub(crate) struct Selection {
+    /// Comma-separated IDs of other incidents to include.
+    with: Option<String>,
+}
 
 /// An attack, and what its agents say about it.
 pub(super) struct Survey {
@@ -43,8 +57,9 @@ impl Survey {
         api: &Api,
         principal: &Principal,
         report: &Report,
+        selection: &Selection,
     ) -> Result<Self, ApiError> {
-        let mut attack = read_attack(api, principal, report).await?;
+        let mut attack = read_attack(api, principal, report, selection).await?;
         let scope = Scope(principal.scope()?);
         if let Some(reason) = scope_error(scope.0.as_ref()) {
             let answers = vec![Err(reason); attack.sites.len()];
@@ -58,7 +73,10 @@ impl Survey {
         let mut answers: Vec<Answer> = Vec::new();
         for _ in 0..=HOPS_MAX {
             let first = answers.len();
-            answers.extend(join_all(attack.sites[first..].iter().map(|site| ask(api, site))).await);
+            let sites = attack.sites[first..].iter();
+            answers.extend(
+                join_all(sites.map(|site| ask(api, &site.agent, site.roots.clone()))).await,
+            );
             api.view.read(&mut |state| {
                 let nodes = NodesByAddress::from_state(state);
                 for (index, answer) in answers.iter().enumerate().skip(first) {
@@ -152,12 +170,21 @@ impl Survey {
     }
 }
 
-/// Returns the incident's sites, followed by those of its group's other unresolved incidents.
+/// Returns the incident's sites, followed by those of the selection and of its group's other
+/// unresolved incidents.
 pub(super) async fn read_attack(
     api: &Api,
     principal: &Principal,
     report: &Report,
+    selection: &Selection,
 ) -> Result<Attack, ApiError> {
+    let selected = Vec::from_iter(
+        selection
+            .with
+            .iter()
+            .flat_map(|ids| ids.split(','))
+            .flat_map(str::parse::<AlertId>),
+    );
     let incident = &report.incident;
     let is_unresolved = |incident: &Incident| {
         matches!(
@@ -166,10 +193,11 @@ pub(super) async fn read_attack(
         )
     };
     let group = incidents::select(api, |other| {
-        other.incident_group == incident.incident_group
-            && other.id != incident.id
+        let is_in_group = (other.incident_group == incident.incident_group
+            || started_alike(incident, other))
             && is_unresolved(incident)
-            && is_unresolved(other)
+            && is_unresolved(other);
+        other.id != incident.id && (is_in_group || selected.contains(&other.id))
     });
     let mut group = incidents::restrict_to_scope(api, principal, group)
         .await?
@@ -180,7 +208,7 @@ pub(super) async fn read_attack(
     add_report(api, &mut attack, report).await?;
     if group.len() >= INCIDENTS_MAX && !attack.sites.is_empty() {
         attack.add_gap(format!(
-            "Only {INCIDENTS_MAX} of the group's incidents were checked."
+            "Only {INCIDENTS_MAX} of the incidents were checked."
         ));
     }
     for other in group.iter().take(INCIDENTS_MAX - 1) {
@@ -188,6 +216,23 @@ pub(super) async fn read_attack(
         add_report(api, &mut attack, &report).await?;
     }
     Ok(attack)
+}
+
+/// Returns whether two incidents differ only by host and by which of their alerts arrived first. An
+/// alert that waits for a file's hash can be overtaken, which splits a group.
+fn started_alike(left: &Incident, right: &Incident) -> bool {
+    let has_first_rule = |incident: &Incident, of: &Incident| {
+        let first = of
+            .rules
+            .iter()
+            .find(|rule| rule.priority.is_at_least(Priority::Warning));
+        first.is_some_and(|first| incident.rules.iter().any(|rule| rule.name == first.name))
+    };
+    let (a, b) = (&left.origin, &right.origin);
+    (a.kind, &a.cluster, &a.user, &a.address, &a.name)
+        == (b.kind, &b.cluster, &b.user, &b.address, &b.name)
+        && has_first_rule(left, right)
+        && has_first_rule(right, left)
 }
 
 async fn add_report(api: &Api, attack: &mut Attack, report: &Report) -> Result<(), ApiError> {
@@ -199,18 +244,34 @@ async fn add_report(api: &Api, attack: &mut Attack, report: &Report) -> Result<(
     Ok(())
 }
 
-pub(super) async fn ask(api: &Api, site: &Site) -> Answer {
-    let request = agent_request::Kind::Assess(v1::Assess {
-        roots: Some(site.roots.clone()),
-    });
-    let agent = site.agent.to_string();
+/// Asks an agent which response actions it allows.
+pub(crate) async fn show_response_mode(
+    State(api): State<Arc<Api>>,
+    Path(name): Path<String>,
+) -> Result<Json<rest::HostResponse>, ApiError> {
+    let no_attack = v1::LineageRoots {
+        since_unix_micros: api.view.now().0.saturating_mul(1_000),
+        ..v1::LineageRoots::default()
+    };
+    Ok(Json(match ask(&api, &name, no_attack).await {
+        Ok(answer) => describe_capabilities(&api, &name, answer.response),
+        Err(reason) => rest::HostResponse {
+            hostname: name,
+            error: Some(reason),
+            ..rest::HostResponse::default()
+        },
+    }))
+}
+
+pub(super) async fn ask(api: &Api, agent: &str, roots: v1::LineageRoots) -> Answer {
+    let request = agent_request::Kind::Assess(v1::Assess { roots: Some(roots) });
     let mut responses = api
         .agents
-        .query(vec![agent.clone()], request, TIMEOUT)
+        .query(vec![agent.to_owned()], request, TIMEOUT)
         .await;
-    match responses.remove(&agent) {
+    match responses.remove(agent) {
         Some(agent_response::Kind::Assessment(assessment)) => Ok(assessment),
-        response => Err(failure_reason(api, &agent, response)),
+        response => Err(failure_reason(api, agent, response)),
     }
 }
 

@@ -94,8 +94,8 @@ fn describe_event(event: &IncidentEvent, incident: &Incident) -> (LogEntryKind, 
                 .iter()
                 .find(|candidate| Some(&candidate.name) == rule.as_ref());
             let text = match visible {
-                Some(rule) => format!("reopened by a new finding: {}", rule.name),
-                None => "reopened by new findings".to_owned(),
+                Some(rule) => format!("reopened by a new alert: {}", rule.name),
+                None => "reopened by new alerts".to_owned(),
             };
             (LogEntryKind::NewFindings, text)
         }
@@ -150,7 +150,7 @@ fn describe_decision(decision: &Decision) -> (LogEntryKind, String) {
         Decision::Resolve(Some(classification)) => {
             let verdict = match classification {
                 Classification::TruePositive => "an attack",
-                Classification::Benign => "expected",
+                Classification::Benign => "not an attack",
                 Classification::FalsePositive => "a false positive",
             };
             (LogEntryKind::Resolved, format!("resolved it as {verdict}"))

@@ -45,7 +45,7 @@ impl Markdown {
             .commands
             .iter()
             .partition(|command| command.is_background());
-        add_section(&mut lines, "Timeline", command_table(&commands, details));
+        add_section(&mut lines, "Session", command_table(&commands, details));
 
         let gaps = activity.gaps.iter().map(|gap| format!("- {}", escape(gap)));
         add_section(&mut lines, "Data gaps", gaps.collect());
@@ -53,11 +53,6 @@ impl Markdown {
             &mut lines,
             "Indicators",
             indicator_lines(&activity.indicators),
-        );
-        add_section(
-            &mut lines,
-            "Processes",
-            process_lines(&details.tree.processes),
         );
         add_section(
             &mut lines,
@@ -107,7 +102,7 @@ fn summary(details: &rest::IncidentDetails, assessment: &rest::Assessment) -> Ve
             incident.first_seen, incident.last_seen
         ),
         format!("- Hosts: {}", escape(&incident.hostnames.join(", "))),
-        format!("- Tactics: {tactics}"),
+        format!("- Attack stages: {tactics}"),
     ]);
     if let Some(reason) = &details.missing {
         lines.push(format!("- **Incomplete:** {reason}"));
@@ -128,22 +123,18 @@ fn command_table(commands: &[&rest::Command], details: &rest::IncidentDetails) -
         return Vec::new();
     }
     let mut lines = vec![
-        "| Time | Host | User | Command | Activity | Alerts |".to_owned(),
-        "|---|---|---|---|---|---|".to_owned(),
+        "| Time | Host | PID | Started by | User | Command | Activity | Alerts |".to_owned(),
+        "|---|---|---|---|---|---|---|---|".to_owned(),
     ];
-    lines.extend(
-        commands
-            .iter()
-            .map(|command| command_row(command, &details.timeline)),
-    );
+    lines.extend(commands.iter().map(|command| command_row(command, details)));
     lines
 }
 
-fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> String {
+fn command_row(command: &rest::Command, details: &rest::IncidentDetails) -> String {
     let findings = command
         .findings
         .iter()
-        .filter_map(|index| timeline.get(*index));
+        .filter_map(|index| details.timeline.get(*index));
     let alerts = findings.map(|entry| {
         let rule = escape(&entry.alert.rule);
         let object = entry
@@ -160,10 +151,16 @@ fn command_row(command: &rest::Command, timeline: &[rest::TimelineEntry]) -> Str
         )
     });
 
+    let pid = |command: &rest::Command| command.pid.map_or_else(String::new, |pid| pid.to_string());
+    let started_by = match command.parent {
+        Some(parent) => pid(&details.activity.commands[parent]),
+        None => escape(&command.ancestors.join(" › ")),
+    };
     format!(
-        "| {} | {} | {} | {} | {} | {} |",
+        "| {} | {} | {} | {started_by} | {} | {} | {} | {} |",
         command.time,
         escape(&command.hostname) + &container_suffix(command.container.as_ref()),
+        pid(command),
         escape(&command.user),
         escape(&command.command),
         escape(&command.details().join("; ")),
@@ -221,31 +218,6 @@ fn related_lines(details: &rest::IncidentDetails) -> Vec<String> {
     let more = details.related_total - details.related.len();
     if more > 0 {
         lines.push(format!("- and {more} more"));
-    }
-    lines
-}
-
-/// Returns the process tree as a nested list. Each parent must come before its children.
-fn process_lines(processes: &[rest::Process]) -> Vec<String> {
-    let mut depths: Vec<usize> = Vec::new();
-    let mut lines = Vec::new();
-    for process in processes {
-        let depth = process.parent.map_or(0, |parent| depths[parent] + 1);
-        depths.push(depth);
-
-        let rules: String = process
-            .alerts
-            .iter()
-            .map(|alert| format!(" **{}**", escape(&alert.rule)))
-            .collect();
-        let gap = if process.indirect { "… " } else { "" };
-        lines.push(format!(
-            "{}- {gap}{} (pid {}, {}){rules}",
-            "  ".repeat(depth),
-            escape(&process.command),
-            process.pid,
-            escape(&process.user) + &container_suffix(process.container.as_ref())
-        ));
     }
     lines
 }

@@ -23,7 +23,8 @@ use tiercel_alert::IncidentGroupKey;
 use tiercel_rest as rest;
 use tiercel_state::{Classification, Incident, IncidentStatus};
 
-use self::assessment::Survey;
+pub(crate) use self::assessment::show_response_mode;
+use self::assessment::{Selection, Survey};
 pub(crate) use self::decisions::{propose_silence, triage};
 pub(crate) use self::leads::{flag_entry, read_excerpt, search_activity};
 use self::markdown::Markdown;
@@ -164,7 +165,7 @@ pub(crate) struct ShowQuery {
     activity: Option<bool>,
 }
 
-/// Returns an incident with its timeline, activity, processes, log and related incidents.
+/// Returns an incident with its timeline, activity, log and related incidents.
 pub(crate) async fn show(
     State(api): State<Arc<Api>>,
     principal: Principal,
@@ -183,11 +184,12 @@ pub(crate) async fn assess(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(id): Path<String>,
+    UrlQuery(selection): UrlQuery<Selection>,
     UrlQuery(consistency): UrlQuery<Consistency>,
 ) -> Result<Json<rest::Assessment>, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let survey = Survey::take(&api, &principal, &report).await?;
+    let survey = Survey::take(&api, &principal, &report, &selection).await?;
     Ok(Json(survey.describe(&api)))
 }
 
@@ -200,7 +202,7 @@ pub(crate) async fn export(
 ) -> Result<Markdown, ApiError> {
     consistency.wait(&api).await?;
     let report = Report::read(&api, &principal, &id).await?;
-    let survey = Survey::take(&api, &principal, &report).await?;
+    let survey = Survey::take(&api, &principal, &report, &Selection::default()).await?;
     let with_activity = true;
     let details = report.details(&api, &principal, with_activity).await?;
     Ok(Markdown::render(&details, &survey.describe(&api)))

@@ -1,4 +1,4 @@
-//! Builds an incident's timeline and process tree from its stored alerts.
+//! Builds an incident's timeline from its stored alerts.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use tiercel_state::{Incident, UnixMillis};
 
 use super::{activity, advice, log, related, silenced};
 use crate::auth::Principal;
-use crate::resources::{alerts, incidents, process_tree, search};
+use crate::resources::{alerts, incidents, search};
 use crate::{Api, ApiError};
 
 /// Maximum number of findings in a timeline. Anything longer would be unreadable.
 const TIMELINE_ENTRIES_MAX: usize = 200;
 
 /// Maximum number of alerts to load when looking for repeats (a finding's alerts after its first).
-/// Repeats add to the process tree and command list.
+/// Repeats add to the command list.
 const REPEATS_MAX: usize = 200;
 
 /// An incident and the alerts that are visible to the user.
@@ -120,8 +120,8 @@ impl Report {
         Ok(())
     }
 
-    /// Converts the report to its REST representation, adding the activity, process tree, rule
-    /// advice and related incidents.
+    /// Converts the report to its REST representation, adding the activity, rule advice and
+    /// related incidents.
     pub(super) async fn details(
         self,
         api: &Api,
@@ -129,8 +129,6 @@ impl Report {
         with_activity: bool,
     ) -> Result<rest::IncidentDetails, ApiError> {
         let repeats = self.read_repeats(api).await?;
-        let (tree, process_indexes) = self.process_tree(&repeats);
-
         let own_alerts = self.own_alerts(&repeats);
         let unsilenced = Vec::from_iter(own_alerts.iter().map(|item| &item.alert));
         let summary = tiercel_notify::summarize(&self.incident.origin, &unsilenced);
@@ -162,7 +160,6 @@ impl Report {
         )
         .await?;
 
-        let entries = self.entries.iter().zip(process_indexes);
         Ok(rest::IncidentDetails {
             incident: incidents::describe(&self.incident),
             summary,
@@ -177,11 +174,8 @@ impl Report {
             log: log::describe(&self.incident, principal),
             related: related.incidents,
             related_total: related.total,
-            timeline: entries
-                .map(|(entry, process)| entry.describe(process))
-                .collect(),
+            timeline: self.entries.iter().map(TimelineEntry::describe).collect(),
             activity,
-            tree,
             missing: self.incomplete_reason,
         })
     }
@@ -235,7 +229,9 @@ impl Report {
                 .into_iter()
                 .chain(finding_repeats)
             {
-                let alert = seen_cursors.insert(stored.cursor).then(|| parse(stored));
+                let alert = seen_cursors
+                    .insert(stored.cursor)
+                    .then(|| alerts::parse(stored));
                 known.extend(alert.flatten().map(|alert| IncidentAlert {
                     alert,
                     sender: stored.sender.clone(),
@@ -245,22 +241,6 @@ impl Report {
             }
         }
         known
-    }
-
-    /// Returns the process tree and, for each timeline entry, the index of its process in the tree.
-    fn process_tree(&self, repeats: &Page) -> (rest::ProcessTree, Vec<Option<usize>>) {
-        let first_alerts: Vec<HistoryAlert> = self
-            .entries
-            .iter()
-            .map(|entry| entry.stored.clone())
-            .collect();
-        let (processes, indexes) = process_tree::build(&first_alerts, repeats.alerts.iter());
-        let tree = rest::ProcessTree {
-            processes,
-            alerted: None,
-            complete: self.incomplete_reason.is_none() && repeats.next_cursor.is_none(),
-        };
-        (tree, indexes)
     }
 
     fn priority_reason(&self) -> Option<String> {
@@ -298,7 +278,7 @@ impl TimelineEntry {
         Some((incident, self.alert.text("watch.value")?.to_owned()))
     }
 
-    fn describe(&self, process: Option<usize>) -> rest::TimelineEntry {
+    fn describe(&self) -> rest::TimelineEntry {
         rest::TimelineEntry {
             alert: alerts::describe(&self.stored),
             silenced: self.stored.incident.is_none(),
@@ -307,7 +287,6 @@ impl TimelineEntry {
             activity: self.alert.activity(),
             object: self.alert.object().map(str::to_owned),
             user: self.alert.actor(),
-            process,
         }
     }
 }
@@ -380,7 +359,7 @@ impl StoredFindings {
             Some("the search timed out".to_owned())
         } else if findings > TIMELINE_ENTRIES_MAX {
             Some(format!(
-                "only the {TIMELINE_ENTRIES_MAX} most severe of {findings} findings are shown"
+                "only the {TIMELINE_ENTRIES_MAX} most severe of {findings} distinct alerts are shown"
             ))
         } else if stored < expected_alerts {
             Some(format!(
@@ -415,17 +394,9 @@ impl StoredFindings {
             .find(|alert| alert.cursor == counts.newest);
         Some(TimelineEntry {
             stored: stored.clone(),
-            alert: parse(stored)?,
+            alert: alerts::parse(stored)?,
             counts: counts.clone(),
             latest: latest.unwrap_or(stored).clone(),
         })
     }
-}
-
-/// Parses a stored alert and attaches its processes.
-fn parse(stored: &HistoryAlert) -> Option<Alert> {
-    Some(Alert {
-        processes: stored.processes.clone(),
-        ..Alert::from_falco_json(&stored.alert_json).ok()?
-    })
 }

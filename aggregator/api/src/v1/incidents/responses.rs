@@ -16,12 +16,12 @@ use tiercel_proto::v1::{self, agent_request, agent_response};
 use tiercel_rest as rest;
 use tiercel_state::{Change, UserAction};
 
-use super::assessment::{Survey, ask, enum_name, read_attack};
+use super::assessment::{Selection, Survey, ask, enum_name, read_attack};
 use super::report::Report;
 use crate::auth::Principal;
 use crate::resources::activity::{failure_reason, scope_error};
 use crate::resources::audit::apply_user_action;
-use crate::server::extract::{Json, Path};
+use crate::server::extract::{Json, Path, UrlQuery};
 use crate::{Api, ApiError};
 
 /// Agent request timeout. The agent waits half this long for its responder, the helper process that
@@ -109,13 +109,14 @@ pub(crate) async fn kill(
     State(api): State<Arc<Api>>,
     principal: Principal,
     Path(incident): Path<String>,
+    UrlQuery(selection): UrlQuery<Selection>,
     Json(body): Json<rest::NewKill>,
 ) -> Result<Json<rest::KillResult>, ApiError> {
     let id = request_id(body.request_id)?;
     require_reason(&body.reason)?;
     check_scope(&principal)?;
     let report = Report::read(&api, &principal, &incident).await?;
-    let survey = Survey::take(&api, &principal, &report).await?;
+    let survey = Survey::take(&api, &principal, &report, &selection).await?;
     let mut choices = choices_by_host(survey.restrict(&api, body.processes))?;
 
     let mut requests = Vec::new();
@@ -166,7 +167,7 @@ pub(crate) async fn kill(
         response: failure("the host couldn't be checked, so nothing was killed".to_owned()),
     }));
 
-    let survey = Survey::take(api, &principal, &report).await?;
+    let survey = Survey::take(api, &principal, &report, &selection).await?;
     let summary = survey.describe(api).summary;
     Ok(Json(rest::KillResult { hosts, summary }))
 }
@@ -319,12 +320,12 @@ impl Host {
     ) -> Result<Self, ApiError> {
         check_scope(principal)?;
         let report = Report::read(api, principal, incident).await?;
-        let attack = read_attack(api, principal, &report).await?;
+        let attack = read_attack(api, principal, &report, &Selection::default()).await?;
 
         // Several of a group's incidents can be on the same host.
         let mut first = None;
         for site in attack.sites.iter().filter(|site| *site.agent == *name) {
-            let answer = ask(api, site).await;
+            let answer = ask(api, &site.agent, site.roots.clone()).await;
             let answer = answer
                 .map_err(|reason| agent_error(name, &reason, "no action was taken; try again"))?;
             let host = Self::new(principal, site, answer);
