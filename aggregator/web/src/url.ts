@@ -94,6 +94,10 @@ export function incidentUrl(id: string): string {
   return `/incidents/${id}`;
 }
 
+export function hostUrl(hostname: string): string {
+  return link(`/hosts/${hostname}`, {});
+}
+
 /** Returns the URL of the activity around a journal entry. */
 export function activityUrl(host: string, entry: string): string {
   return link("/activity", { host, entry });

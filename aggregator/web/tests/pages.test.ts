@@ -1,10 +1,10 @@
 import { expect, test } from "vitest";
 import { shortRuleName, silenceMatchers } from "../src/api/alerts";
-import type { Agent, Alert, HealthReport, Process } from "../src/api/types";
+import type { Agent, Alert, Command, HealthReport, Process } from "../src/api/types";
 import { collapsedVisibility, indentGuides } from "../src/components/process-tree";
-import { agentState, eventRate } from "../src/pages/agents/state";
 import { headline } from "../src/pages/cluster/headline";
-import { hiddenRuns, isBackground } from "../src/pages/incident/timeline";
+import { agentState, eventRate } from "../src/pages/hosts/state";
+import { hiddenRuns, isBackground, toRows } from "../src/pages/incident/session";
 import { type QueueRow, updateInPlace } from "../src/pages/overview/queue";
 import { redirectTarget, withParams } from "../src/url";
 
@@ -131,8 +131,25 @@ test("a connected agent has the worst state of its components", () => {
   ]);
 });
 
-test("keeps the first alert near the top of the timeline", () => {
-  const hidden = hiddenRuns([...Array(20).fill({ findings: [] }), { findings: [0] }]);
+test("lists each command under its nearest shown ancestor", () => {
+  const commands = [
+    { command: "server", parent: null, ancestors: ["systemd"] },
+    { command: "sh", parent: 0, ancestors: [] },
+    { command: "id", parent: 0, ancestors: [] },
+    { command: "helper", parent: 1, ancestors: [] },
+    { command: "curl", parent: 3, ancestors: [] },
+  ] as Command[];
+  const rows = toRows(commands, ({ command }) => command !== "server" && command !== "helper");
+
+  expect(rows.map(({ command, depth, ancestors }) => [command.command, depth, ancestors])).toEqual([
+    ["sh", 0, ["systemd", "server"]],
+    ["curl", 1, []],
+    ["id", 0, ["systemd", "server"]],
+  ]);
+});
+
+test("keeps the first alert near the top of the session", () => {
+  const hidden = hiddenRuns([...Array(20).fill(false), true]);
   expect(hidden).toEqual([...Array(10).fill(10), ...Array(11).fill(0)]);
 });
 
@@ -145,10 +162,8 @@ test.each(["unrelated", "server", "session_startup"] as const)(
 );
 
 test("collapses only the middle of a long run of commands without alerts", () => {
-  const run = (length: number) => Array.from({ length }, () => ({ findings: [] }));
-  const hidden = hiddenRuns([{ findings: [0] }, ...run(30), { findings: [0] }, ...run(31)]).slice(
-    1,
-  );
+  const run = (length: number) => Array(length).fill(false);
+  const hidden = hiddenRuns([true, ...run(30), true, ...run(31)]).slice(1);
 
   expect(hidden.slice(0, 39)).toEqual(Array(39).fill(0));
   expect(hidden.slice(39)).toEqual([...Array(15).fill(15), ...Array(8).fill(0)]);

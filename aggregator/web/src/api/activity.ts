@@ -3,7 +3,7 @@ import { effect, signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { errorMessage, request } from "./client";
 import { can, session } from "./session";
-import type { ActivitySearch, Container } from "./types";
+import type { ActivitySearch, Command, Container, RunningProcess } from "./types";
 
 /** Both properties are missing while the request is in flight. */
 export interface Reply<T> {
@@ -56,4 +56,18 @@ export async function searchJournals(text: string): Promise<void> {
 /** Returns `in POD/CONTAINER`, or an empty string for a process on the host. */
 export function inContainer(container: Container | null): string {
   return container ? `in ${[container.pod, container.name].filter(Boolean).join("/")}` : "";
+}
+
+/** How much a process's start time can differ between the journal and the process table. */
+const START_SKEW_MS = 1_000;
+
+/** Returns the row of a process's current program. A row of several runs has only the last PID. */
+export function findCommand(commands: Command[], process: RunningProcess): Command | undefined {
+  const earliest = Date.parse(process.started_at) - START_SKEW_MS;
+  return commands.findLast(
+    ({ hostname, pid, runs, command, last_time }) =>
+      hostname === process.hostname &&
+      (pid === process.pid || (runs > 1 && command === process.command)) &&
+      Date.parse(last_time) >= earliest,
+  );
 }

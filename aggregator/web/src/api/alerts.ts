@@ -67,8 +67,8 @@ function workloadName(pod: string): string {
 
 /**
  * Summarizes an alert as `command → file`, or `program → address` for a connection. Returns only
- * the command if it already contains the file or address. Falls back to the alert's output if the
- * alert has no command, file or address.
+ * the command if it already contains the file or address. Without any of those, returns the rules
+ * that an escalation combines, or else the alert's output.
  */
 export function describeActivity(alert: Alert | null | undefined): string {
   if (!alert) return "";
@@ -84,6 +84,9 @@ export function describeActivity(alert: Alert | null | undefined): string {
   );
 
   if (!command && !file) {
+    const combined = combinedRules(alert).join(" + ");
+    if (combined) return combined;
+
     const [, text = ""] = alert.output.split(`${alert.rule} | `);
     return (text || alert.output).slice(0, 200);
   }

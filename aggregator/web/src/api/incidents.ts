@@ -1,14 +1,44 @@
 /** Incident display helpers and finding lookup. */
-import { sanitize } from "../format";
-import { PRIORITIES, shortRuleName } from "./alerts";
+import { plural, sanitize } from "../format";
+import { PRIORITIES } from "./alerts";
 import { get, query } from "./client";
-import type { Classification, Finding, Findings, Incident } from "./types";
+import type { Classification, Effect, Finding, Findings, Incident } from "./types";
 
 /** Verdict labels, worded to follow "resolved as". */
 export const VERDICTS: Record<Classification, string> = {
   true_positive: "attack",
-  benign: "expected",
+  benign: "not an attack",
   false_positive: "false positive",
+};
+
+export const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
+  login: "Login",
+  job: "Scheduled job",
+  service: "Service",
+  workload: "Kubernetes workload",
+  exec: "Exec session",
+  container: "Container",
+  kubernetes_user: "Kubernetes user",
+  cloud_user: "Cloud user",
+  host: "No known login, job or service",
+  component: "Tiercel component",
+  overflow: "Various",
+};
+
+export const EFFECT_LABELS: Record<Effect["kind"], string> = {
+  entry_point: "Entry point",
+  login: "SSH login",
+  address: "Address",
+  service: "Local service",
+  secret: "Secret",
+  key: "SSH key",
+  job: "Job",
+  unit: "Unit",
+  account: "Account",
+  startup: "Startup",
+  program: "Program",
+  config: "Config",
+  file: "File",
 };
 
 export const EXPIRED_EXPLANATION =
@@ -29,9 +59,10 @@ export function statusText(status: string, classification: Classification | null
   return classification ? `${status} as ${VERDICTS[classification]}` : status;
 }
 
-/** Lists an incident's rules on one line, in the order they first fired. */
-export function ruleChain({ rules }: Pick<Incident, "rules">): string {
-  return rules.map(({ name }) => sanitize(shortRuleName(name))).join(" › ");
+/** Names an incident's most severe rule, and counts the others. */
+export function describeRules({ rules, priority }: Pick<Incident, "rules" | "priority">): string {
+  const name = sanitize((rules.find((rule) => rule.priority === priority) ?? rules[0])?.name ?? "");
+  return rules.length > 1 ? `${name}, and ${plural(rules.length - 1, "more rule")}` : name;
 }
 
 /** The maximum number of incidents per search, to keep the URL short enough for proxies. */

@@ -15,7 +15,7 @@ const TITLES: Record<string, string> = {
   "user.loginname": "Login user",
   "k8s.ns.name": "Namespace",
   "proc.name": "Program",
-  tactic: "Tactic",
+  tactic: "Attack stage",
 };
 const REFRESH_MS = 30_000;
 const FACETS_MAX = 5;

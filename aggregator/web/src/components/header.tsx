@@ -54,7 +54,7 @@ export function Header() {
   // Keyed by page name.
   const badges: Record<string, preact.ComponentChild> = {
     Silences: activeSilences > 0 && <span class="badge">{activeSilences}</span>,
-    Agents: offline > 0 && <span class="badge bad">{offline} offline</span>,
+    Hosts: offline > 0 && <span class="badge bad">{offline} offline</span>,
     Receivers: healthBadge(components.filter(isReceiver)),
     Cluster: healthBadge(components.filter((component) => !isReceiver(component))),
   };

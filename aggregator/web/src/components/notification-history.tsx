@@ -93,7 +93,7 @@ function Steps({
       {passed.length > 0 && (
         <li>
           <i>✓</i>
-          <span>{`${alert.duplicates === 0 ? "New finding" : "Known finding"}: ${passed.join(", ")}`}</span>
+          <span>{`${alert.duplicates === 0 ? "First of its kind" : "Repeat"}: ${passed.join(", ")}`}</span>
         </li>
       )}
       {history.steps
@@ -110,7 +110,7 @@ function Steps({
       {otherAlerts > 0 && (
         <li class="quiet">
           <i class="off">–</i>
-          <span>{`${plural(otherAlerts, "other alert")} in this finding`}</span>
+          <span>{`${plural(otherAlerts, "other alert")} like this one`}</span>
         </li>
       )}
     </ul>

@@ -8,8 +8,8 @@ const SHORTCUTS: [string, string][] = [
   ["/", "Focus the search bar"],
   ["Ctrl K", "Go to a page, host or rule"],
   [
-    "G, then O I A S G R U C",
-    "Overview, Incidents, Alerts, Silences, Agents, Receivers, Rules, Cluster",
+    "G, then O I A H S R U C",
+    "Overview, Incidents, Alerts, Hosts, Silences, Receivers, Rules, Cluster",
   ],
   ["J K or arrows", "Next, previous"],
   ["Enter, Esc", "Open, close"],

@@ -2,10 +2,11 @@
 import type { ComponentType } from "preact";
 import { ActivityPage } from "./activity";
 import { AdminPage } from "./admin";
-import { AgentsPage } from "./agents";
 import { AlertPage, AlertsPage } from "./alerts";
 import { AuditPage } from "./audit";
 import { ClusterPage } from "./cluster";
+import { HostsPage } from "./hosts";
+import { HostPage } from "./hosts/host";
 import { IncidentPage } from "./incident";
 import { IncidentsPage } from "./incidents";
 import { OverviewPage } from "./overview";
@@ -28,8 +29,8 @@ export const PAGES: Page[] = [
   { name: "Overview", path: "/", key: "o", component: OverviewPage, isSearch: true },
   { name: "Incidents", path: "/incidents", key: "i", component: IncidentsPage, isSearch: true },
   { name: "Alerts", path: "/alerts", key: "a", component: AlertsPage, isSearch: true },
+  { name: "Hosts", path: "/hosts", key: "h", component: HostsPage },
   { name: "Silences", path: "/silences", key: "s", component: SilencesPage },
-  { name: "Agents", path: "/agents", key: "g", component: AgentsPage },
   { name: "Receivers", path: "/receivers", key: "r", component: ReceiversPage },
   { name: "Rules", path: "/rules", key: "u", component: RulesPage },
   { name: "Cluster", path: "/cluster", key: "c", component: ClusterPage },
@@ -41,6 +42,8 @@ export function findPage(path: string): Page | undefined {
     return { name: "Alert", path: "/alerts", key: "", component: AlertPage };
   if (path.startsWith("/incidents/"))
     return { name: "Incident", path: "/incidents", key: "", component: IncidentPage };
+  if (path.startsWith("/hosts/"))
+    return { name: "Host", path: "/hosts", key: "", component: HostPage };
   if (path === "/activity") return { name: "Activity", path, key: "", component: ActivityPage };
   if (path === "/audit") return { name: "Audit log", path, key: "", component: AuditPage };
   if (path === "/admin") return { name: "Admin", path, key: "", component: AdminPage };

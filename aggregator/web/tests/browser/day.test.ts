@@ -49,10 +49,13 @@ const ctl = (...args: string[]) =>
     encoding: "utf8",
   });
 
+const queueRow = (name: string) =>
+  page.locator(".queue tr", { has: page.getByText(name, { exact: true }) }).first();
+
 async function openIncident(name: string): Promise<void> {
   await page.goto("/");
-  await page.getByRole("link", { name, exact: true }).first().click();
-  await page.getByText("Programs").waitFor();
+  await queueRow(name).locator(".sentence").click();
+  await page.locator(".left .loaded").waitFor();
 }
 
 /** Follows a link that shows a count, and checks that the next page has that many alerts. */
@@ -75,7 +78,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
   const db = web?.replace("web", "db");
 
   test("ranks critical attacks first and also lists the quiet attack", async () => {
-    const names = await page.locator("tbody.open .rule").allInnerTexts();
+    const names = await page.locator("tbody.open .where").allInnerTexts();
     const pivot = `${db}, login by deploy from 10.77.0.11`;
     expect(names.slice(0, 3).toSorted()).toEqual([pivot, "shop/checkout", webShell]);
     expect(names[3]).toBe(login);
@@ -90,8 +93,10 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await group.locator("summary").click();
     await group.getByRole("link").nth(1).waitFor();
     await checkAlertCount(page.locator(".legend .critical"));
-    const noisiest = page.locator(".noisiest li").first();
-    await checkAlertCount(noisiest.getByRole("link"), await noisiest.innerText());
+    for (const title of ["Top rules", "Top hosts", "Top namespaces"]) {
+      const top = page.locator("section", { hasText: title }).locator("li").first();
+      await checkAlertCount(top.getByRole("link"), await top.innerText());
+    }
   });
 
   test.each([
@@ -127,38 +132,33 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
       expect(text).toMatch(entryPoint);
       for (const fact of facts) expect(text).toMatch(fact);
       await checkAccessibility(page, `day-incident-${screenshot}`);
-      await checkAlertCount(page.getByRole("heading", { name: "Timeline" }).getByRole("link"));
+      await checkAlertCount(
+        page.getByRole("heading", { name: "Session" }).first().getByRole("link"),
+      );
     },
   );
 
-  test("shows the reason for an escalation in the timeline", async () => {
+  test("shows the reason for an escalation in the session", async () => {
     await openIncident(webShell);
-    expect(await page.locator(".entries").innerText()).toContain(
+    expect(await page.locator(".session").first().innerText()).toContain(
       "combines Possible command injection in a network service + Unexpected outbound connection",
     );
   });
 
-  test("syncs highlighting between the timeline and the process tree", async () => {
-    // Seven requests each ran the CGI program under the same two server processes.
+  test("shows ancestors in the session, and selects the row of a node in the map", async () => {
     await openIncident(webShell);
-    const processes = await page.locator(".tree").innerText();
-    expect(processes.match(/apache2 -k start/g)).toHaveLength(2);
-    expect(processes.match(/cgi-bin\/lookup/g)).toHaveLength(7);
+    const session = page.locator(".session").first();
+    expect(await session.innerText()).toMatch(/apache2 -k start › .*cgi-bin\/lookup/);
+
+    await page.locator(".map .node", { hasText: "Downloaded code run" }).click();
+    expect(await session.locator(".selected").allInnerTexts()).toEqual([
+      expect.stringMatching(/update 0.*Downloaded code run by a network service/s),
+    ]);
 
     await page.setViewportSize(PHONE);
-    await page.locator(".tree").scrollIntoViewIfNeeded();
-    await takeScreenshot(page, "day-tree-phone");
-    expect(
-      await page.locator(".tree").evaluate((tree) => tree.scrollWidth - tree.clientWidth),
-    ).toBe(0);
+    expect(await page.locator(".map").isVisible()).toBe(false);
+    expect(await session.evaluate((list) => list.scrollWidth - list.clientWidth)).toBe(0);
     await page.setViewportSize(DESKTOP);
-
-    await page.locator(".entries code", { hasText: "uname -a" }).click();
-    expect(await page.locator(".tree .highlighted").innerText()).toContain("uname -a");
-    await page.locator(".tree").getByRole("link", { name: "Downloaded code run" }).click();
-    expect(await page.locator(".entries .highlighted").allInnerTexts()).toEqual([
-      expect.stringMatching(/Downloaded code run by a network service.*update 0/s),
-    ]);
   });
 
   test("triages an incident from the UI and the CLI", async () => {
@@ -167,7 +167,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await page.keyboard.press("n");
     await page.getByRole("dialog").getByRole("textbox").fill("Host isolated, ticket 4711");
     await page.getByRole("button", { name: "Add note" }).click();
-    await page.locator(".entries").getByText("Host isolated").waitFor();
+    await page.locator(".log").getByText("Host isolated").waitFor();
     await page.keyboard.press("a");
     await page.getByText("Acknowledged by analyst").waitFor();
     await page.getByText("Export", { exact: true }).click();
@@ -177,7 +177,8 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     expect(report).toMatch(
       /^# app-.*Priority: Critical.*Host isolated.*Dynamic loader preload file changed/s,
     );
-    expect(ctl("incidents", "export", id)).toBe(report);
+    const withoutTime = (text: string) => text.replace(/^Checked at \S+/m, "");
+    expect(withoutTime(ctl("incidents", "export", id))).toBe(withoutTime(report));
     expect(ctl("incidents", "export", id, "--format=ndjson")).toContain("/etc/ld.so.preload");
     expect(ctl("incidents", "list", "--status=acknowledged")).toContain(id);
     ctl("incidents", "resolve", id, "--classification=true_positive");
@@ -185,8 +186,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
       /Status: resolved as true_positive.*touch \/etc\/ld.so.preload/s,
     );
     await page.goto("/");
-    await page.getByRole("link", { name: "shop/checkout" }).waitFor();
-    await page.getByText("new: kthreadd").waitFor();
+    await queueRow("shop/checkout").waitFor();
     expect(await page.getByText(login).count()).toBe(0);
   });
 
@@ -206,7 +206,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
     await expect.poll(() => countFindings("open"), { timeout: 20_000 }).toBe(225);
 
     await page.goto("/?q=large-1");
-    await page.getByRole("row", { name: /225 findings/ }).focus();
+    await page.getByRole("row", { name: /225 alerts/ }).focus();
     await page.keyboard.press("Enter");
     await page.getByText("200 most severe of 225").waitFor();
     await page.getByRole("button", { name: "Resolve…" }).click();
@@ -237,7 +237,7 @@ describe.skipIf(process.env.TIERCEL_BENCH)("a simulated day", () => {
 /** Selectors that match once each part of a page has loaded its data. */
 const PARTS = {
   Overview: { queue: ".queue tr", chart: ".over-time figcaption" },
-  Incident: { timeline: ".entries li", "what is left": ".left li" },
+  Incident: { session: ".entries li", "what is left": ".left .loaded" },
 };
 
 /**
@@ -304,7 +304,11 @@ test.runIf(process.env.TIERCEL_BENCH)(
     };
     for (let row = 0; row < 40; row++) {
       await load("Overview", "from its URL", page.goto("/"));
-      await load("Incident", "after a click", page.locator("tbody.open a.rule").nth(row).click());
+      await load(
+        "Incident",
+        "after a click",
+        page.locator("tbody.open .sentence").nth(row).click(),
+      );
       await load("Incident", "from its URL", page.goto(page.url()));
       await load("Overview", "after a click", page.getByRole("link", { name: "Overview" }).click());
     }

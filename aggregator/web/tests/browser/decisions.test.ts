@@ -78,12 +78,17 @@ async function send(...alerts: TestAlert[]): Promise<void> {
 async function openIncidentOn(hostname: string): Promise<void> {
   const [incident] = await incidentsOn(hostname);
   await page.goto(`/incidents/${incident?.id}`);
-  await page.getByRole("heading", { name: "Timeline" }).waitFor();
+  await page.getByRole("heading", { name: "Session" }).waitFor();
 }
 
 const dialog = () => page.getByRole("dialog");
 const clickResolve = () => dialog().getByRole("button", { name: "Resolve" }).click();
-const queueNames = () => page.locator("tbody.open .rule").allInnerTexts();
+const queueNames = () => page.locator("tbody.open .where").allInnerTexts();
+
+test("a new cluster shows the next step", async () => {
+  await page.locator("[aria-current=step]", { hasText: "Add a host" }).waitFor();
+  await checkAccessibility(page, "first-steps");
+});
 
 test("ranks a critical finding above a warning group and flags the outlier host", async () => {
   await send(
@@ -98,7 +103,6 @@ test("ranks a critical finding above a warning group and flags the outlier host"
     "3 hosts, scheduled job for root: /usr/local/sbin/backup",
   ]);
 
-  await page.getByText("SSH authorized keys changed (1 of 3)").waitFor();
   await page.getByText("web-2 has additional rule matches").click();
   const items = page.locator(".queue details li");
   await items.nth(2).waitFor();
@@ -106,7 +110,7 @@ test("ranks a critical finding above a warning group and flags the outlier host"
   await checkAccessibility(page, "queue-row");
 
   await items.getByRole("link", { name: "web-2" }).click();
-  await page.locator(".entries").getByText("tee -a /root/.ssh/authorized_keys").waitFor();
+  await page.locator(".session").getByText("tee -a /root/.ssh/authorized_keys").waitFor();
 });
 
 test("records assignments and the resolution on the incident page", async () => {
@@ -130,8 +134,9 @@ test("records assignments and the resolution on the incident page", async () => 
   await clickResolve();
   await summary.getByText(/Resolved as attack by analyst, \d\d:\d\d: Key removed/).waitFor();
 
-  expect(await page.locator(".entries").innerText()).toMatch(
-    /SSH authorized keys changed.*analyst .*operator.*analyst resolved .*attack.*Key removed/s,
+  expect(await page.getByRole("button", { name: "Reopen" }).count()).toBe(1);
+  expect(await page.locator(".log").innerText()).toMatch(
+    /analyst .*operator.*analyst resolved .*attack.*Key removed/s,
   );
   await checkAccessibility(page, "incident-resolved");
 });
@@ -142,7 +147,7 @@ test("silences a backup job on all hosts but not the same command from a login",
   await page.keyboard.press("r");
   await page.getByLabel("Stop alerting on this").check();
   await dialog().getByText("would have hidden 2 alerts on web-1, web-3").waitFor();
-  await dialog().getByText("Matchers").click();
+  await dialog().getByText("Conditions").click();
 
   const hostMatcher = dialog().locator("code", { hasText: "hostname" });
   expect(await hostMatcher.innerText()).toMatch(/web-1.*web-3/);
@@ -172,6 +177,10 @@ test("silences a backup job on all hosts but not the same command from a login",
   await page.reload();
   await page.getByRole("heading", { name: "2 open incidents" }).waitFor();
   expect(await queueNames()).toEqual(["db-9", "web-1, login by bob from 192.0.2.9"]);
+
+  await page.getByRole("heading", { name: "6 alerts" }).waitFor();
+  await page.getByRole("button", { name: "Show 2 silenced" }).click();
+  await page.getByRole("heading", { name: "8 alerts" }).waitFor();
 });
 
 test("links logins from the same address and triages them together", async () => {
@@ -217,7 +226,7 @@ test("filters past incidents by status, verdict, assignee and condition", async 
   await page.getByLabel("Status").selectOption("Open");
   await expectHosts("db-9", "web-1");
   await page.getByLabel("Status").selectOption("Resolved");
-  await page.getByLabel("Verdict").selectOption("Expected");
+  await page.getByLabel("Verdict").selectOption("Not an attack");
   await expectHosts("web-1", "web-3");
   await page.getByLabel("Verdict").selectOption("Attack");
   await expectHosts("db-1", "db-2", "db-3", "web-2");
@@ -255,7 +264,7 @@ test.each(["queue", "page"])(
     await page.getByRole("row", { name: hostname }).focus();
     if (view === "page") {
       await page.keyboard.press("Enter");
-      await page.getByRole("heading", { name: "Timeline" }).waitFor();
+      await page.getByRole("heading", { name: "Session" }).waitFor();
     }
     await page.getByRole("button", { name: "Resolve…" }).click();
     await page.getByLabel("Stop alerting on this").check();
@@ -272,7 +281,7 @@ test.each(["queue", "page"])(
 
     await clickResolve();
     const notice = dialog().getByRole("alert");
-    await notice.getByText("Not resolved: there are new findings.").waitFor();
+    await notice.getByText("Not resolved: there are new alerts.").waitFor();
     expect(await notice.getByRole("listitem").allInnerTexts()).toEqual([
       expect.stringMatching(/^Critical Miner started\s+xmrig -o 198.51.100.7$/),
     ]);
@@ -296,11 +305,11 @@ test("a focused row holds back new findings and remains open when acknowledged",
   await send(makeAlert("db-9", {}, "Firewall disabled", "nft flush ruleset"));
   await page.evaluate(() => document.dispatchEvent(new Event("visibilitychange")));
   await page.getByRole("button", { name: "Show 1 new or changed (critical)" }).waitFor();
-  expect(await row.innerText()).not.toContain("Firewall disabled");
+  expect(await row.innerText()).toContain("1 alert");
 
   await page.keyboard.press("a");
-  await page.getByRole("alert").getByText("There are new findings in db-9").waitFor();
-  await page.locator("tbody.open").getByText("Firewall disabled").waitFor();
+  await page.getByRole("alert").getByText("There are new alerts in db-9").waitFor();
+  await page.locator("tbody.open tr", { hasText: /db-9.*2 alerts/ }).waitFor();
   expect(await incidentsOn("db-9")).toMatchObject([{ status: "open", assignee: "analyst" }]);
 });
 
@@ -334,6 +343,7 @@ test("silences routine administration but shows it in a later timeline", async (
   await dialog().getByText("would have hidden 1 alert on app-1").waitFor();
   await page.getByLabel("Reason").fill("Alice runs the app servers");
   await checkAccessibility(page, "resolve-administration");
+  expect(await dialog().evaluate((box) => box.scrollHeight - box.clientHeight)).toBe(0);
 
   await page.context().grantPermissions(["clipboard-read", "clipboard-write"]);
   await page.getByRole("button", { name: "Copy as rule file" }).click();
@@ -382,7 +392,7 @@ test("explains an expired overflow incident", async () => {
   await openIncidentOn("db-9");
 
   const summary = await page.locator(".summary").innerText();
-  expect(summary).toContain("Sender db-9 exceeded its finding quota");
+  expect(summary).toContain("Sender db-9 sent too many distinct alerts");
   expect(summary).toContain("was removed from the queue without triage");
   await checkAccessibility(page, "incident-expired");
   await page.unrouteAll();
@@ -398,7 +408,7 @@ test("the page and the Resolve dialog show what is left, and spare the server", 
     targets: ["process"],
   };
   await send(makeAlert(hostname, {}, "Database shell", "sh -c id"));
-  await page.route("**/assessment", async (route) => {
+  await page.route(/\/assessment/, async (route) => {
     const json = {
       ...(await (await route.fetch()).json()),
       status: "running",
@@ -428,9 +438,45 @@ test("the page and the Resolve dialog show what is left, and spare the server", 
     .waitFor();
   await page.keyboard.press("Escape");
 
-  await page.route("**/assessment", (route) => route.fulfill({ status: 500, json: {} }));
+  await page.route(/\/assessment/, (route) => route.fulfill({ status: 500, json: {} }));
   await page.getByRole("button", { name: "Check again" }).click();
   await page.getByText("It may still be running.").waitFor();
+  await page.unrouteAll();
+});
+
+test("the map keeps its layout as data arrives, and its text is inert", async () => {
+  const hostname = "db-7";
+  const process = (command: string, pid: number) => {
+    const started_at = new Date().toISOString();
+    return { hostname, command, pid, id: `${pid}-1`, started_at, sockets: [], targets: [] };
+  };
+  let tracked = [process("<img src=x onerror=alert(1)>\u202e", 7)];
+  await send(makeAlert(hostname, {}, "Database shell", "sh -c id"));
+  await page.route(/\/api\/v1\/incidents\/[^/]+$/, async (route) => {
+    // Falco's alerts have no PIDs, which would leave nothing to draw.
+    const details: IncidentDetails = await (await route.fetch()).json();
+    for (const command of details.activity.commands) command.pid = 6;
+    await route.fulfill({ json: details });
+  });
+  await page.route(/\/assessment/, async (route) =>
+    route.fulfill({ json: { ...(await (await route.fetch()).json()), tracked } }),
+  );
+  await openIncidentOn(hostname);
+
+  const node = page.locator(".map .node", { hasText: "<img src=x onerror=alert(1)>‹U+202E›" });
+  const before = await node.locator("rect").boundingBox();
+  tracked = [process("miner", 8), process("loop", 9)];
+  await page.getByRole("button", { name: "Check again" }).click();
+  await node.locator(".note", { hasText: "no longer listed" }).waitFor();
+  expect(await node.locator("rect").boundingBox()).toMatchObject({
+    x: expect.closeTo(before?.x ?? 0, -1),
+    y: expect.closeTo(before?.y ?? 0, -1),
+  });
+
+  await page.getByRole("button", { name: "Redraw with 2 more" }).click();
+  await page.locator(".map .node", { hasText: "miner" }).click();
+  await page.locator(".left .selected", { hasText: "miner" }).waitFor();
+  await checkAccessibility(page, "incident-map");
   await page.unrouteAll();
 });
 
@@ -448,7 +494,7 @@ test("a Falco incident shows its data gaps and supports indicator search", async
   await checkAccessibility(page, "incident-falco");
 
   await page.keyboard.press("r");
-  await dialog().getByText("Couldn't confirm that it has stopped").waitFor();
+  await dialog().getByText("It may still be running").waitFor();
 });
 
 test("resolving as an attack watches the selected indicators until they are ended", async () => {

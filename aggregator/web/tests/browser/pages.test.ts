@@ -64,11 +64,10 @@ test("investigates, annotates and silences a finding in under ten keystrokes", a
   await page.locator("tr:focus", { hasText: "Sensitive file read" }).waitFor();
   await press("Enter");
   await page.locator(".advice").getByText("What to do").waitFor();
-  await page.locator(".entries").getByText(/hook/).waitFor();
+  await page.locator(".log").getByText(/hook/).waitFor();
   await takeScreenshots(page, "incident");
   await page
-    .getByRole("listitem")
-    .filter({ hasText: "cat /etc/shadow" })
+    .locator(".session li", { hasText: "cat /etc/shadow" })
     .getByRole("link")
     .first()
     .focus();
@@ -153,8 +152,8 @@ test("pressing A acknowledges the focused row even after a more severe row arriv
     .waitFor({ timeout: 25_000 });
   expect(await row.boundingBox()).toEqual(before);
   await page.keyboard.press("a");
-  await page.locator("tbody.acknowledged").getByText("Process traced with ptrace").waitFor();
-  await page.locator("tbody.open").getByText("Late-arriving alert").waitFor();
+  await page.locator("tbody.acknowledged tr", { hasText: "Process traced with ptrace" }).waitFor();
+  await page.locator("tbody.open tr", { hasText: "Late-arriving alert" }).waitFor();
   expect(await page.locator("tbody.acknowledged tr:not(.heading)").count()).toBe(1);
 });
 
@@ -300,10 +299,21 @@ test("schedules and edits a recurring silence", async () => {
   expect(await fetchSilences()).toEqual([{ ...created, ...changes }]);
 });
 
-test("shows agent trends and exports the agent list", async () => {
-  await page.goto("/agents/web-1");
-  await page.getByRole("img", { name: /^[1-9]\d* alerts/ }).waitFor();
-  await takeScreenshots(page, "agent");
+test("shows a host's agent, incidents and alerts, and exports the host list", async () => {
+  await page.goto("/hosts");
+  await page.getByRole("heading", { name: "1 of 1 host protected" }).waitFor();
+  await page.getByRole("link", { name: "web-1", exact: true }).click();
+  await page
+    .locator("section", { hasText: "Incidents" })
+    .getByRole("listitem")
+    .getByRole("link")
+    .first()
+    .waitFor();
+  await page.getByRole("slider", { name: /^[1-9]\d* alerts/ }).waitFor();
+  await page.locator("dt:text-is('Response') + dd", { hasText: /^off$/ }).waitFor();
+  await checkAccessibility(page, "host");
+
+  await page.goBack();
   const download = page.waitForEvent("download");
   await page.getByRole("link", { name: "Export" }).click();
   expect(JSON.parse(readFileSync(await (await download).path(), "utf8")).agents).toMatchObject([
@@ -388,7 +398,7 @@ const PATHS = [
   "incidents",
   "alerts",
   "silences",
-  "agents",
+  "hosts",
   "receivers",
   "rules",
   "cluster",
@@ -424,7 +434,7 @@ test("the alert panel and dialogs are accessible", async () => {
 
 test("a shortcut pressed right after Escape opens its dialog", async () => {
   await page.getByRole("link", { name: "Open incident" }).click();
-  await page.getByRole("heading", { name: "Timeline" }).waitFor();
+  await page.getByRole("heading", { name: "Session" }).first().waitFor();
   for (const key of [{ key: "n" }, { key: "k", ctrlKey: true }]) {
     await page.keyboard.press(key.ctrlKey ? "Control+k" : "r");
     // Simulate a busy browser, which handles the next key before it fires `close`.

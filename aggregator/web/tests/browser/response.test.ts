@@ -74,7 +74,7 @@ test("a responder can isolate a container, undo the isolation and kill the conta
   await checkAccessibility(page, "response-active");
 
   // Extending replaces the action. With a slow host, the page lists the old one for a while.
-  await page.route("**/assessment", async (route) => {
+  await page.route(/\/assessment/, async (route) => {
     await page.waitForTimeout(2_000);
     await route.continue();
   });
@@ -141,8 +141,8 @@ test("an analyst can follow a search to a journal entry and flag it", async () =
   await page.locator(".entries .highlighted", { hasText: "sleep 600" }).waitFor();
   await checkAccessibility(page, "activity");
 
-  await page.getByRole("button", { name: "Flag as incident" }).click();
-  await page.getByRole("dialog").getByRole("button", { name: "Flag" }).click();
+  await page.getByRole("button", { name: "Report as incident" }).click();
+  await page.getByRole("dialog").getByRole("button", { name: "Report" }).click();
   await page.waitForURL(`**/incidents/${id}`);
   await page.getByRole("link", { name: "Activity flagged by a user" }).first().waitFor();
   expect(await searchCount()).toBe(1);

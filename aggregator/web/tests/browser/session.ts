@@ -169,4 +169,7 @@ export async function checkAccessibility(page: Page, name: string): Promise<void
   expect(await violations(page)).toEqual([]);
   await takeScreenshot(page, `${name}-phone`);
   await page.setViewportSize(DESKTOP);
+  await page.emulateMedia({ media: "print" });
+  await takeScreenshot(page, `${name}-print`);
+  await page.emulateMedia({ media: "screen" });
 }

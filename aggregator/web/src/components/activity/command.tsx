@@ -1,4 +1,4 @@
-/** A command line and its effects, as shown in timelines. */
+/** A command line and its effects, as shown in a session. */
 import { useState } from "preact/hooks";
 import { inContainer } from "../../api/activity";
 import { can } from "../../api/session";
@@ -12,9 +12,10 @@ const TEXT_LENGTH_MAX = 300;
 interface Props {
   command: Command;
   annotations: (string | false)[];
+  isRunning?: boolean;
 }
 
-export function CommandDetails({ command, annotations }: Props) {
+export function CommandLine({ command, annotations, isRunning }: Props) {
   const notes = [
     command.started_earlier && "started earlier",
     command.runs > 1 &&
@@ -23,16 +24,15 @@ export function CommandDetails({ command, annotations }: Props) {
     ...annotations,
     inContainer(command.container),
   ];
+  const title = [command.program, command.pid && `PID ${command.pid}`].filter(Boolean).join(", ");
 
   return (
-    <>
-      <p class="command">
-        <TruncatedText text={command.command} title={command.program} />{" "}
-        <span class="dim">{sanitize(notes.filter(Boolean).join(" · "))}</span>
-      </p>
-      {command.evidence && <p class="effects inferred">inferred: {sanitize(command.evidence)}</p>}
-      <Effects command={command} />
-    </>
+    <p class="command">
+      <TruncatedText text={command.command} title={title} />{" "}
+      {isRunning && <b class="bad">running </b>}
+      <span class="dim">{sanitize(notes.filter(Boolean).join(" · "))}</span>
+      {command.evidence && <span class="inferred">inferred: {sanitize(command.evidence)}</span>}
+    </p>
   );
 }
 
@@ -64,7 +64,7 @@ function describeConnections({ connections, bytes_sent }: Command): string[] {
 }
 
 /** The files, domains and addresses that a command accessed. */
-function Effects({ command }: { command: Command }) {
+export function CommandEffects({ command }: { command: Command }) {
   const lists = [
     ["read", command.secrets],
     ["resolved", command.domains],

@@ -53,7 +53,7 @@ function Hit({ hit }: { hit: ActivityMatch }) {
         {hit.uncertain && " · addresses or ports differ"}
         {hit.incident && " · "}
       </span>
-      {hit.incident && <a href={href(incidentUrl(hit.incident))}>Origin's&nbsp;incident</a>}
+      {hit.incident && <a href={href(incidentUrl(hit.incident))}>View&nbsp;incident</a>}
     </li>
   );
 }

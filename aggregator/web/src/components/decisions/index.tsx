@@ -43,7 +43,7 @@ export async function acknowledge(subject: Subject) {
 
   const stillOpen = result?.incidents.find(({ status }) => status === "open");
   if (stillOpen) {
-    changeError.value = `There are new findings in ${sanitize(stillOpen.name)}. The incident is assigned to you but remains open until you acknowledge it again.`;
+    changeError.value = `There are new alerts in ${sanitize(stillOpen.name)}. The incident is assigned to you but remains open until you acknowledge it again.`;
   }
 }
 
@@ -73,7 +73,7 @@ export function useDecisionKeys(subject: Subject | null) {
  */
 export function DecisionButtons({ subject, statuses }: { subject: Subject; statuses: string[] }) {
   const hasOpen = statuses.includes("open");
-  const isAcknowledged = statuses.every((status) => status === "acknowledged");
+  const isAcknowledged = statuses.includes("acknowledged");
   const deniedReason = missingPermission("acknowledge");
   const permissionProps = { disabled: deniedReason !== undefined, title: deniedReason };
   const countSuffix = subject.incidents.length > 1 ? ` ${subject.incidents.length}` : "";
@@ -126,7 +126,7 @@ function NoteDialog({ subject, onClose }: DialogProps) {
       onClose={onClose}
     >
       <label class="field">
-        <span>Note for the incident timeline</span>
+        <span>Note for the incident's log</span>
         <textarea name="note" rows={3} required maxLength={NOTE_LENGTH_MAX} />
       </label>
     </DecisionDialog>

@@ -9,7 +9,7 @@ import type { Subject } from "./subject";
 /** The maximum number of incidents to check. Those of one group share an assessment. */
 const INCIDENTS_MAX = 10;
 
-const SHOWN_MAX = 4;
+const SHOWN_MAX = 3;
 
 export function Leftovers({ subject }: { subject: Subject }) {
   // A `null` element is a failed check.
@@ -37,11 +37,11 @@ export function Leftovers({ subject }: { subject: Subject }) {
   const running = [...new Map(processes.map((item) => [`${item.hostname} ${item.id}`, item]))];
   return (
     <Notice kind={running.length > 0 ? "warning" : "notice"}>
-      <div>
+      <div class="leftovers">
         <b>{[...summaries].join(" ")}</b>
         {running.slice(0, SHOWN_MAX).map(([key, { hostname, pid, command }]) => (
           <p key={key}>
-            <code>{sanitize(command)}</code>, PID {pid} on {sanitize(hostname)}
+            PID {pid} on {sanitize(hostname)}: <code>{sanitize(command)}</code>
           </p>
         ))}
         {running.length > SHOWN_MAX && <p>and {count(running.length - SHOWN_MAX)} more</p>}

@@ -24,7 +24,7 @@ import { startWatches, useWatchOffer, WatchOffer } from "./watch-offer";
 const RESOLUTIONS = [
   ["true_positive", "Confirmed attack", "The attack is over and has been cleaned up."],
   ["benign", "Not an attack", "Alert me if it happens again."],
-  ["silence", "Stop alerting on this", "Silence this activity from this origin."],
+  ["silence", "Stop alerting on this", "It isn't an attack. Silence it from now on."],
 ] as const;
 
 type Resolution = (typeof RESOLUTIONS)[number][0];

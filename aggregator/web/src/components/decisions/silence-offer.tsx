@@ -204,7 +204,7 @@ function Summary({ proposal }: { proposal: SilenceProposal }) {
         </ul>
       )}
       <details>
-        <summary class="quiet">Matchers</summary>
+        <summary class="quiet">Conditions</summary>
         {proposal.matchers.map((matcher) => (
           <code key={matcher}>{sanitize(matcher)}</code>
         ))}

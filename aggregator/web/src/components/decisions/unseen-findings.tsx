@@ -102,7 +102,7 @@ export function UnseenFindingsNotice({ unseen }: { unseen: UnseenFindings }) {
   return (
     <div ref={notice} class="unseen-findings" role="alert" tabIndex={-1}>
       <p>
-        <b>Not resolved: there are new findings.</b> Review them and try again.
+        <b>Not resolved: there are new alerts.</b> Review them and try again.
       </p>
       <ul>
         {findings.slice(0, SHOWN_MAX).map(({ fingerprint, priority, rule, incident, latest }) => (
@@ -117,19 +117,19 @@ export function UnseenFindingsNotice({ unseen }: { unseen: UnseenFindings }) {
         ))}
         {findings.length > SHOWN_MAX && (
           <li>
-            and {plural(findings.length - SHOWN_MAX, "more finding")} of equal or lower priority
+            and {plural(findings.length - SHOWN_MAX, "more alert")} of equal or lower priority
           </li>
         )}
         {withoutFinding.map(({ id, name }) => (
           <li key={id}>
             <IncidentLink id={id} text={name} />:{" "}
             {isComplete
-              ? "a finding became more severe or spread to another host or pod."
+              ? "an alert became more severe or spread to another host or pod."
               : "open the incident to see what changed."}
           </li>
         ))}
       </ul>
-      {!isComplete && <p class="warn">The search was incomplete. There may be more findings.</p>}
+      {!isComplete && <p class="warn">The search was incomplete. There may be more alerts.</p>}
     </div>
   );
 }

@@ -3,7 +3,7 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { useActivity } from "../../api/activity";
 import { change } from "../../api/client";
 import type { ActivityMatch, ActivitySearch, FlaggedEntry, JournalExcerpt } from "../../api/types";
-import { CommandDetails } from "../../components/activity/command";
+import { CommandEffects, CommandLine } from "../../components/activity/command";
 import { JournalResults, originName } from "../../components/activity/journal-results";
 import { Dialog } from "../../components/dialog";
 import { Message, Placeholder } from "../../components/states";
@@ -83,7 +83,8 @@ function Excerpt() {
               {clock(command.time)}
             </time>
             <div>
-              <CommandDetails command={command} annotations={[command.user]} />
+              <CommandLine command={command} annotations={[command.user]} />
+              <CommandEffects command={command} />
             </div>
           </li>
         ))}
@@ -107,7 +108,7 @@ function Heading({ hit }: { hit: ActivityMatch }) {
         <span class="end">
           {hit.incident && (
             <a class="button" href={href(incidentUrl(hit.incident))}>
-              Origin's incident
+              View incident
             </a>
           )}
           <button
@@ -115,7 +116,7 @@ function Heading({ hit }: { hit: ActivityMatch }) {
             class={hit.incident ? "" : "main"}
             onClick={() => setFlagging(true)}
           >
-            Flag as incident
+            Report as incident
           </button>
         </span>
       </div>
@@ -134,7 +135,7 @@ function FlagDialog({ hit, onClose }: { hit: ActivityMatch; onClose: () => void 
     setSending(true);
     const body = { hostname: hit.hostname, entry: hit.entry };
     const flagged = await change<FlaggedEntry>(
-      "flag the activity",
+      "report the activity",
       "POST",
       "/v1/activity/flag",
       body,
@@ -144,7 +145,7 @@ function FlagDialog({ hit, onClose }: { hit: ActivityMatch; onClose: () => void 
   };
 
   return (
-    <Dialog title="Flag as incident" onClose={onClose} onSubmit={flag}>
+    <Dialog title="Report as incident" onClose={onClose} onSubmit={flag}>
       <p>
         <code>{sanitize(hit.activity)}</code>
       </p>
@@ -155,7 +156,7 @@ function FlagDialog({ hit, onClose }: { hit: ActivityMatch; onClose: () => void 
       </p>
       <div class="buttons">
         <button type="submit" class="main" disabled={isSending}>
-          Flag
+          Report
         </button>
         <button type="button" onClick={onClose}>
           Cancel

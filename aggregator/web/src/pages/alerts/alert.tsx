@@ -195,14 +195,14 @@ function Command({ alert }: { alert: AlertType }) {
 
 /** Shows the alert's incident, with its status and latest notes. */
 function IncidentSummary({ details: { incident, log } }: { details: IncidentDetails }) {
-  const { id, name, findings, status, classification, assignee } = incident;
+  const { id, name, alerts, status, classification, assignee } = incident;
   const notes = log.filter(({ note }) => note).slice(-NOTES_MAX);
 
   return (
     <section>
       <p>
         Part of incident <a href={href(incidentUrl(id))}>{sanitize(name)}</a> with{" "}
-        {plural(findings, "finding")}:{" "}
+        {plural(alerts, "alert")}:{" "}
         <b>
           {isBelowTriageThreshold(incident)
             ? "no triage needed"
@@ -321,7 +321,7 @@ function FindingHistory({ condition, finding }: { condition: string; finding: Fi
       <h2>
         Last 30 days{" "}
         <a href={href(findingUrl(finding.fingerprint))}>
-          {plural(finding.alerts, "alert")} in this finding
+          {plural(finding.alerts, "alert")} like this one
         </a>
       </h2>
       <Sparkline values={stepTotals(histogram)} width={300} height={24} />

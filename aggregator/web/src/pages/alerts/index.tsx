@@ -65,7 +65,7 @@ function FindingsList() {
     getFingerprint,
     isFollowing(),
   );
-  const total = pages.value && plural(pages.value.total, "finding");
+  const total = pages.value && plural(pages.value.total, "distinct alert");
 
   return (
     <Layout
@@ -150,7 +150,7 @@ const FINDING_COLUMNS: Column<Row>[] = [
   },
   RULE_COLUMN,
   {
-    title: "Origin",
+    title: "Where",
     width: 240,
     class: "quiet only-wide",
     cell: originName,
@@ -267,7 +267,7 @@ function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
           aria-pressed={isByFinding}
           onClick={() => setParams({ by: isByFinding ? "alert" : null, open: null })}
         >
-          {isByFinding ? "Findings" : "All alerts"}
+          {isByFinding ? "Repeats combined" : "All alerts"}
         </button>
         <button
           type="button"
@@ -304,7 +304,7 @@ function Layout({ pages, isByFinding, total, getKey, columns }: LayoutProps) {
           {pages.rows.length === 0 && pages.value && !pages.isStale && <NoRows />}
           {pages.rows.length > 0 && (
             <List
-              label={isByFinding ? "Findings" : "Alerts"}
+              label={isByFinding ? "Distinct alerts" : "Alerts"}
               rows={pages.rows}
               // Only five columns fit next to the details panel.
               columns={openId ? columns.slice(0, 5) : [...columns, ...customColumns()]}

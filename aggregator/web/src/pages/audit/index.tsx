@@ -55,7 +55,7 @@ export function AuditPage() {
                 <th class="time">Time</th>
                 <th class="author">Author</th>
                 <th class="action">Action</th>
-                <th class="only-wide">Object</th>
+                <th>Object</th>
                 <th>Change</th>
               </tr>
             </thead>
@@ -69,7 +69,7 @@ export function AuditPage() {
                     <b>{sanitize(entry.author.name)}</b>
                   </td>
                   <td>{entry.action}</td>
-                  <td class="mono quiet only-wide" title={sanitize(entry.object)}>
+                  <td class="mono quiet" title={sanitize(entry.object)}>
                     {sanitize(entry.object)}
                   </td>
                   <td class="change">

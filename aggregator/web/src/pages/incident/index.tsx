@@ -1,21 +1,23 @@
-/** The page for one incident: its origin, timeline, what is left and triage status. */
+/** The page for one incident: what happened, what is left and its triage status. */
 import { useEffect, useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
 import { query } from "../../api/client";
 import { useData } from "../../api/data";
-import type { Assessment, IncidentDetails } from "../../api/types";
+import type { Assessment, IncidentDetails, RunningProcess } from "../../api/types";
 import { DecisionButtons, useDecisionKeys } from "../../components/decisions";
 import { subjectFromIncidents } from "../../components/decisions/subject";
 import { WatchList } from "../../components/decisions/watch-list";
 import { Menu } from "../../components/menu";
-import { ProcessTree } from "../../components/process-tree";
 import { Loader, Notice } from "../../components/states";
 import { plural, sanitize } from "../../format";
-import { alertsHref, href, navigate, path } from "../../url";
+import { href, navigate, path } from "../../url";
 import { Indicators } from "./indicators";
+import { Log } from "./log";
+import { AttackMap } from "./map";
 import { Related } from "./related";
+import { selectedRow } from "./selection";
+import { Session } from "./session";
 import { Lead, Summary } from "./summary";
-import { IncidentTimeline } from "./timeline";
 import { WhatIsLeft } from "./what-is-left";
 import "./incident.css";
 
@@ -24,6 +26,7 @@ const REFRESH_MS = 10_000;
 const ASSESSMENT_REFRESH_MS = 30_000;
 
 const COLLAPSED_ADVICE_MAX = 2;
+const LOGINS_MAX = 3;
 
 export function IncidentPage() {
   // The key resets the data and selection when the user opens another incident.
@@ -50,23 +53,23 @@ function IncidentLoader({ id }: { id: string }) {
 }
 
 function Report({ details }: { details: IncidentDetails }) {
-  const { incident, related, advice, activity, tree, missing } = details;
-  const assessment = useData<Assessment>(
-    `/v1/incidents/${incident.id}/assessment`,
-    ASSESSMENT_REFRESH_MS,
-  );
-  const hasSecondColumn = [tree.processes, related, advice, activity.indicators].some(
-    (list) => list.length > 0,
-  );
-  // The index of the process highlighted in both the tree and the timeline.
-  const [highlighted, highlight] = useState<number | null>(null);
+  const { incident, related, advice, activity, missing } = details;
 
-  // Buttons and shortcuts apply to this incident and any selected related incidents.
+  // Decisions, the assessment and kills apply to this incident and any selected related incidents.
   const [selected, select] = useState<string[]>([]);
   const others = related.map((item) => item.incident).filter(({ id }) => selected.includes(id));
   const incidents = [incident, ...others];
   const subject = subjectFromIncidents(incidents);
   useDecisionKeys(subject);
+
+  const selection = { with: others.map(({ id }) => id).join() };
+  const assessmentPath = query(`/v1/incidents/${incident.id}/assessment`, selection);
+  const assessment = useData<Assessment>(assessmentPath, ASSESSMENT_REFRESH_MS);
+  const running = [...(assessment.value?.tracked ?? []), ...(assessment.value?.others ?? [])];
+  const logins = related.filter(({ relation }) => relation === "login_target");
+  useEffect(() => {
+    selectedRow.value = "";
+  }, []);
 
   return (
     <>
@@ -81,54 +84,47 @@ function Report({ details }: { details: IncidentDetails }) {
           </div>
         </div>
         <Lead summary={details.summary} assessment={assessment} />
-        <Summary details={details} subject={subject} />
+        <Summary details={details} subject={subject} onSelect={select} />
       </header>
       {missing && (
         <Notice kind="notice">
           <p>Some alerts are missing: {missing}.</p>
         </Notice>
       )}
-      <div class={hasSecondColumn ? "report" : ""}>
-        <div>
-          <WhatIsLeft
-            id={incident.id}
-            data={assessment}
-            isExecSession={incident.origin.kind === "exec"}
-          />
-          <WatchList incident={incident} />
-          <Advice advice={advice} />
-          <Related details={details} selected={selected} onSelect={select} />
-        </div>
-        <div class="events">
-          <h2>
-            Timeline{" "}
-            <a href={alertsHref(`incident = ${incident.id}`, incident.first_seen)}>
-              {plural(incident.alerts, "alert")}
-            </a>
-          </h2>
-          <IncidentTimeline details={details} highlighted={highlighted} highlight={highlight} />
-          {activity.gaps.map((gap) => (
-            <p key={gap} class="gap quiet">
-              {sanitize(gap)}
-            </p>
+      <AttackMap key={assessment.loadedPath} details={details} assessment={assessment} />
+      <div class="report">
+        <WhatIsLeft
+          id={incident.id}
+          data={assessment}
+          killPath={
+            assessment.loadedPath === assessmentPath
+              ? query(`/v1/incidents/${incident.id}/kills`, selection)
+              : null
+          }
+          isExecSession={incident.origin.kind === "exec"}
+        />
+        <div class="sessions">
+          <Session details={details} running={running} />
+          {logins.slice(0, LOGINS_MAX).map(({ incident: { id } }) => (
+            <LoginSession key={id} id={id} running={running} />
           ))}
         </div>
-        <div class="evidence">
+        <div class="context">
+          <Related details={details} selected={selected} onSelect={select} />
+          <WatchList incident={incident} />
+          <Advice advice={advice} />
           <Indicators indicators={activity.indicators} />
-          {tree.processes.length > 0 && (
-            <section class="processes">
-              <h2>Process tree {!tree.complete && <span class="dim">first alerts only</span>}</h2>
-              <ProcessTree
-                tree={tree}
-                highlighted={highlighted}
-                onOpen={(_, process) => highlight(process)}
-              />
-            </section>
-          )}
+          <Log details={details} />
         </div>
       </div>
     </>
   );
+}
+
+/** The session of an incident on another host that started with a login from this one. */
+function LoginSession({ id, running }: { id: string; running: RunningProcess[] }) {
+  const details = useData<IncidentDetails>(`/v1/incidents/${id}`, REFRESH_MS);
+  return <Loader data={details}>{(value) => <Session details={value} running={running} />}</Loader>;
 }
 
 function ExportMenu({ incident }: Pick<IncidentDetails, "incident">) {

@@ -7,13 +7,13 @@ import { count, sanitize } from "../../format";
 import { ReasonField, useRequestId } from "./respond";
 
 interface Props {
-  incident: string;
+  path: string;
   assessment: Assessment;
   onDone: (result: KillResult) => void;
   onClose: () => void;
 }
 
-export function KillDialog({ incident, assessment, onDone, onClose }: Props) {
+export function KillDialog({ path, assessment, onDone, onClose }: Props) {
   // The lists must not change while the user is choosing from them.
   const [{ tracked, others, hosts }] = useState(assessment);
   const processes = [...tracked, ...others];
@@ -28,12 +28,7 @@ export function KillDialog({ incident, assessment, onDone, onClose }: Props) {
     });
     const body = { processes: choices, reason: data.get("reason"), request_id: requestId };
     setSending(true);
-    const result = await change<KillResult>(
-      "kill",
-      "POST",
-      `/v1/incidents/${incident}/kills`,
-      body,
-    );
+    const result = await change<KillResult>("kill", "POST", path, body);
     setSending(false);
     if (result) onDone(result);
     return result;

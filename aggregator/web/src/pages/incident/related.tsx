@@ -1,7 +1,7 @@
 /** Incidents that may be part of the same activity, and can be triaged together. */
 import { useState } from "preact/hooks";
 import { priorityClass } from "../../api/alerts";
-import { isClosed, ruleChain, statusText } from "../../api/incidents";
+import { describeRules, statusText } from "../../api/incidents";
 import { can } from "../../api/session";
 import type { IncidentDetails, RelatedIncident } from "../../api/types";
 import { age, count, plural, sanitize } from "../../format";
@@ -25,7 +25,6 @@ export function Related({ details: { related, related_total }, selected, onSelec
     ({ incident }, index) =>
       isExpanded || index < COLLAPSED_ROWS_MAX || selected.includes(incident.id),
   );
-  const unresolved = related.flatMap(({ incident }) => (isClosed(incident) ? [] : [incident.id]));
   const toggle = (id: string) =>
     onSelect(selected.includes(id) ? selected.filter((other) => other !== id) : [...selected, id]);
 
@@ -34,16 +33,7 @@ export function Related({ details: { related, related_total }, selected, onSelec
       <h2>
         {plural(related_total, "related incident")}
         {can("acknowledge") && (
-          <span class="dim">Select incidents to triage them with this one.</span>
-        )}
-        {can("acknowledge") && unresolved.length > 1 && (
-          <button
-            type="button"
-            class="link"
-            onClick={() => onSelect(selected.length > 0 ? [] : unresolved)}
-          >
-            {selected.length > 0 ? "Clear selection" : `Select ${unresolved.length} unresolved`}
-          </button>
+          <span class="dim">Select incidents to check, stop and triage them with this one.</span>
         )}
       </h2>
       <ul>
@@ -93,10 +83,9 @@ function Item({ item: { incident, reason }, isSelected, onToggle }: ItemProps) {
           {sanitize(incident.name)}
         </a>{" "}
         {sanitize(reason)}
-        <p class="quiet" title={ruleChain(incident)}>
-          {statusText(incident.status, incident.classification)} ·{" "}
-          {plural(incident.findings, "finding")} · {age(incident.last_seen)} ago ·{" "}
-          {ruleChain(incident)}
+        <p class="quiet" title={describeRules(incident)}>
+          {statusText(incident.status, incident.classification)} · {age(incident.last_seen)} ago ·{" "}
+          {describeRules(incident)}
         </p>
       </div>
     </li>

@@ -178,7 +178,7 @@ export function ReasonField() {
   return (
     <label class="field">
       Reason
-      <input name="reason" required maxLength={REASON_LENGTH_MAX} autoComplete="off" />
+      <input name="reason" required autoFocus maxLength={REASON_LENGTH_MAX} autoComplete="off" />
     </label>
   );
 }

@@ -2,13 +2,19 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import type { Data } from "../../api/data";
-import { EXPIRED_EXPLANATION, isBelowTriageThreshold, statusText } from "../../api/incidents";
+import {
+  EXPIRED_EXPLANATION,
+  isBelowTriageThreshold,
+  isClosed,
+  ORIGIN_LABELS,
+  statusText,
+} from "../../api/incidents";
 import { can, session } from "../../api/session";
 import type { Assessment, Container, Incident, IncidentDetails, LogEntry } from "../../api/types";
 import { openDialog } from "../../components/decisions";
 import { decide, type Subject } from "../../components/decisions/subject";
 import { equals } from "../../condition";
-import { clockOrDateTime, dateTime, humanize, sanitize, shortTime } from "../../format";
+import { clockOrDateTime, dateTime, humanize, plural, sanitize, shortTime } from "../../format";
 import { href, link } from "../../url";
 
 /** The log entry kinds that change an incident's status. */
@@ -22,21 +28,8 @@ const STATUS_CHANGES: LogEntry["kind"][] = [
 ];
 
 const CLIENTS_MAX = 5;
+const HOSTS_MAX = 5;
 const COLLAPSED_CONTAINERS_MAX = 3;
-
-const ORIGIN_LABELS: Record<Incident["origin"]["kind"], string> = {
-  login: "Login",
-  job: "Scheduled job",
-  service: "Service",
-  workload: "Kubernetes workload",
-  exec: "Exec session",
-  container: "Container",
-  kubernetes_user: "Kubernetes user",
-  cloud_user: "Cloud user",
-  host: "No known login, job or service",
-  component: "Tiercel component",
-  overflow: "Multiple origins",
-};
 
 const STATUS_CLASSES: Partial<Record<Assessment["status"], string>> = {
   running: "bad",
@@ -57,8 +50,14 @@ export function Lead({ summary, assessment }: { summary: string; assessment: Dat
   );
 }
 
-/** `subject` includes the incident and any selected related incidents. */
-export function Summary({ details, subject }: { details: IncidentDetails; subject: Subject }) {
+interface Props {
+  details: IncidentDetails;
+  /** The incident and any selected related incidents. */
+  subject: Subject;
+  onSelect: (ids: string[]) => void;
+}
+
+export function Summary({ details, subject, onSelect }: Props) {
   const { incident, entry_point, entry_point_details, clients, priority_reason, log } = details;
 
   // For logins and jobs, the entry point starts with the origin, so show both on one line.
@@ -67,7 +66,7 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
   return (
     <div class="summary">
       <dl>
-        <Fact name={startsWithOrigin ? "Entry point" : "Origin"}>
+        <Fact name={startsWithOrigin ? "Entry point" : "Where"}>
           <Origin origin={incident.origin} />
           {entry_point_details?.map((detail) => `, ${sanitize(detail)}`)}
           {incident.origin.shared_session && (
@@ -89,6 +88,7 @@ export function Summary({ details, subject }: { details: IncidentDetails; subjec
         )}
         <Containers containers={details.activity.containers} />
         <Fact name="Time">{formatTimeSpan(details)}</Fact>
+        <Unresolved details={details} subject={subject} onSelect={onSelect} />
       </dl>
       <dl>
         {incident.rules.length > 1 && priority_reason && (
@@ -118,6 +118,33 @@ function Fact({ name, children }: { name: string; children: ComponentChildren })
       <dt>{name}</dt>
       <dd>{children}</dd>
     </div>
+  );
+}
+
+/** The related incidents that are still in the queue, which may be more of the same attack. */
+function Unresolved({ details, subject, onSelect }: Props) {
+  const incidents = details.related
+    .map(({ incident }) => incident)
+    .filter((other) => !isClosed(other));
+  if (incidents.length === 0) return null;
+
+  const hosts = [...new Set(incidents.flatMap(({ hostnames }) => hostnames))];
+  const hasSelection = subject.incidents.length > 1;
+  return (
+    <Fact name="Related">
+      <span class="value">
+        {plural(incidents.length, "unresolved incident")} on{" "}
+        {sanitize(hosts.slice(0, HOSTS_MAX).join(", "))}
+        {hosts.length > HOSTS_MAX && ` and ${hosts.length - HOSTS_MAX} more`}
+      </span>
+      <button
+        type="button"
+        class="link"
+        onClick={() => onSelect(hasSelection ? [] : incidents.map(({ id }) => id))}
+      >
+        {hasSelection ? "Clear selection" : "Include"}
+      </button>
+    </Fact>
   );
 }
 
@@ -177,8 +204,8 @@ function Origin({ origin }: Pick<Incident, "origin">) {
   if (kind === "overflow") {
     return (
       <>
-        Sender {sanitize(host)} exceeded its finding quota. This incident collects its additional
-        alerts regardless of origin, so they could include an attack.
+        Sender {sanitize(host)} sent too many distinct alerts. This incident collects the rest,
+        wherever they came from, so they could include an attack.
       </>
     );
   }
@@ -249,7 +276,7 @@ function Status({ incident, log }: Pick<IncidentDetails, "incident" | "log">) {
   const change = log.findLast(({ kind }) => STATUS_CHANGES.includes(kind));
 
   const explanations: Partial<Record<LogEntry["kind"], string>> = {
-    new_findings: "New findings arrived after the incident was acknowledged.",
+    new_findings: "New alerts arrived after the incident was acknowledged.",
     recovered: "The component is healthy again.",
     expired: EXPIRED_EXPLANATION,
   };
@@ -274,7 +301,7 @@ function Assignee({ incident, subject }: { incident: Incident; subject: Subject 
 
   return (
     <>
-      <span class="assignee">{sanitize(incident.assignee ?? "Unassigned")}</span>
+      <span class="value">{sanitize(incident.assignee ?? "Unassigned")}</span>
       {can("acknowledge") && incident.assignee !== user && (
         <button type="button" class="link" onClick={assignToMe}>
           Assign to me

@@ -4,6 +4,7 @@ import { useEffect, useMemo, useState } from "preact/hooks";
 import { inContainer } from "../../api/activity";
 import { refreshCount } from "../../api/client";
 import type { Data } from "../../api/data";
+import { EFFECT_LABELS } from "../../api/incidents";
 import type {
   Assessment,
   Effect,
@@ -23,6 +24,7 @@ import {
   ResponseDialog,
   ResponseOutcomeNote,
 } from "./respond";
+import { isSelected } from "./selection";
 
 const COLLAPSED_ROWS_MAX = 8;
 
@@ -32,29 +34,15 @@ const COLLAPSED_ROWS_MAX = 8;
  */
 const SETTLE_DELAY_MS = 1_000;
 
-const EFFECT_LABELS: Record<Effect["kind"], string> = {
-  entry_point: "Entry point",
-  login: "SSH login",
-  address: "Address",
-  service: "Local service",
-  secret: "Secret",
-  key: "SSH key",
-  job: "Job",
-  unit: "Unit",
-  account: "Account",
-  startup: "Startup",
-  program: "Program",
-  config: "Config",
-  file: "File",
-};
-
 interface Props {
   id: string;
   data: Data<Assessment>;
+  /** The API path for a kill, or `null` while `data` is about other incidents. */
+  killPath: string | null;
   isExecSession: boolean;
 }
 
-export function WhatIsLeft({ id, data, isExecSession }: Props) {
+export function WhatIsLeft({ id, data, killPath, isExecSession }: Props) {
   const [pending, setPending] = useState<PendingAction | "kill" | null>(null);
   const [results, setResults] = useState<{ hostname?: string; response: ResponseResult }[]>([]);
   const listAtResult = useMemo(() => results.length > 0 && data.value, [results]);
@@ -84,8 +72,8 @@ export function WhatIsLeft({ id, data, isExecSession }: Props) {
       {results.map(({ hostname, response }, index) => (
         <ResponseOutcomeNote key={index} label={hostname} result={response} />
       ))}
-      {pending === "kill" && value && (
-        <KillDialog incident={id} assessment={value} onDone={showKill} onClose={close} />
+      {pending === "kill" && value && killPath && (
+        <KillDialog path={killPath} assessment={value} onDone={showKill} onClose={close} />
       )}
       {pending && pending !== "kill" && (
         <ResponseDialog incident={id} pending={pending} onDone={showResponse} onClose={close} />
@@ -160,25 +148,32 @@ function Lists({
     );
   };
 
+  const processRow = (process: RunningProcess) => ({
+    element: row(process),
+    isSelected: isSelected(process.hostname, process.command),
+  });
+  const effectRow = (effect: Effect, index: number) => ({
+    element: <EffectRow key={index} effect={effect} />,
+    isSelected: isSelected(effect.hostname, effect.target),
+  });
+
   return (
     <>
-      <List title="Tracked processes" rows={tracked.map(row)} />
+      <List title="Tracked processes" rows={tracked.map(processRow)} />
       <List
         title="Other new processes"
-        rows={others.filter((process) => !process.routine).map(row)}
+        rows={others.filter((process) => !process.routine).map(processRow)}
       />
       {routine.length + omitted_routine > 0 && (
         <details class="quiet">
           <summary>
-            {count(routine.length + omitted_routine)} more of what services were already running
+            {count(routine.length + omitted_routine)} routine processes, like those that services
+            were already running
           </summary>
           <ul>{routine.map(row)}</ul>
         </details>
       )}
-      <List
-        title="Lasting effects"
-        rows={effects.map((effect, index) => <EffectRow key={index} effect={effect} />)}
-      />
+      <List title="Lasting effects" rows={effects.map(effectRow)} />
       {servers.length > 0 && (
         <details class="quiet">
           <summary>The server's own processes. Killing them would interrupt the service.</summary>
@@ -196,21 +191,29 @@ function Lists({
         </div>
       )}
       <p class="dim">
-        These lists can't show code that runs inside an older process, or what the journal missed.
+        These lists can't show code inside an older process, most files that untracked processes
+        changed, or what the journal missed.
       </p>
     </>
   );
 }
 
-function List({ title, rows }: { title: string; rows: ComponentChildren[] }) {
+interface Row {
+  element: ComponentChildren;
+  isSelected: boolean;
+}
+
+function List({ title, rows }: { title: string; rows: Row[] }) {
   const [isExpanded, setExpanded] = useState(false);
   if (rows.length === 0) return null;
 
-  const shown = isExpanded ? rows : rows.slice(0, COLLAPSED_ROWS_MAX);
+  const shown = rows.filter(
+    (row, index) => isExpanded || index < COLLAPSED_ROWS_MAX || row.isSelected,
+  );
   return (
     <>
       <h3>{title}</h3>
-      <ul>{shown}</ul>
+      <ul>{shown.map(({ element }) => element)}</ul>
       {shown.length < rows.length && (
         <button type="button" class="link" onClick={() => setExpanded(true)}>
           Show {count(rows.length - shown.length)} more
@@ -236,7 +239,7 @@ function ProcessRow({
   ];
 
   return (
-    <li class="member">
+    <li class={isSelected(process.hostname, process.command) ? "member selected" : "member"}>
       <code>{sanitize(process.command)}</code> {process.alerted && <b class="bad">alerted</b>}
       {children}
       <p class="dim">
@@ -260,7 +263,7 @@ function ProcessRow({
 function EffectRow({ effect: { kind, target, hostname, container, details } }: { effect: Effect }) {
   const facts = [`on ${hostname}`, inContainer(container), details];
   return (
-    <li class="member">
+    <li class={isSelected(hostname, target) ? "member selected" : "member"}>
       <span class="quiet">{EFFECT_LABELS[kind]}</span> <code>{sanitize(target)}</code>
       <p class="dim">{sanitize(facts.filter(Boolean).join(" · "))}</p>
     </li>

@@ -1,6 +1,6 @@
 /** The Incidents page: current and past incidents, filtered by status, verdict and assignee. */
 import { priorityClass } from "../../api/alerts";
-import { EXPIRED_EXPLANATION, ruleChain, statusText, VERDICTS } from "../../api/incidents";
+import { describeRules, EXPIRED_EXPLANATION, statusText, VERDICTS } from "../../api/incidents";
 import { usePages } from "../../api/pages";
 import { session } from "../../api/session";
 import type { Incident, Incidents } from "../../api/types";
@@ -33,7 +33,7 @@ const COLUMNS: Column<Incident>[] = [
     cell: ({ priority }) => priority,
   },
   {
-    title: "Origin",
+    title: "Where",
     width: 330,
     class: "rule",
     cell: (incident) => (
@@ -43,14 +43,14 @@ const COLUMNS: Column<Incident>[] = [
         </a>
         <small class="quiet only-narrow">
           {shortTime(incident.last_seen)}, {statusText(incident.status, incident.classification)}:{" "}
-          {ruleChain(incident)}
+          {describeRules(incident)}
         </small>
       </>
     ),
     tooltip: ({ name }) => sanitize(name),
   },
-  { title: "Rules", class: "quiet only-wide", cell: ruleChain, tooltip: ruleChain },
-  { title: "Findings", width: 68, class: "num only-wide", cell: ({ findings }) => count(findings) },
+  { title: "Rules", class: "quiet only-wide", cell: describeRules, tooltip: describeRules },
+  { title: "Alerts", width: 84, class: "num only-wide", cell: ({ alerts }) => count(alerts) },
   {
     title: "Status",
     width: 176,

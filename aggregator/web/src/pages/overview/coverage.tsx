@@ -8,7 +8,7 @@ import { clusterStatus } from "../../api/status";
 import type { Agents, Receivers } from "../../api/types";
 import { age, count, sanitize } from "../../format";
 import { href } from "../../url";
-import { type AgentState, agentState } from "../agents/state";
+import { type AgentState, agentState } from "../hosts/state";
 import { isFailing } from "../receivers/state";
 import { REFRESH_MS } from "./refresh";
 
@@ -36,7 +36,7 @@ function AgentsInState({
     <>
       <dt>{label}</dt>
       <dd>
-        <a class="bad" href={href("/agents")}>
+        <a class="bad" href={href("/hosts")}>
           {names.join(", ")}
         </a>
       </dd>
@@ -70,8 +70,8 @@ export function Coverage() {
               {agents.coverage.expected > 0 ? (
                 `${count(agents.coverage.protected)} of ${count(agents.coverage.expected)}`
               ) : (
-                <a class="warn" href={href("/agents")}>
-                  Add an agent
+                <a class="warn" href={href("/hosts")}>
+                  Add a host
                 </a>
               )}
             </dd>
@@ -88,7 +88,7 @@ export function Coverage() {
             <AgentsInState label="Failed" state="failed" agents={connected} />
             <AgentsInState label="Degraded" state="degraded" agents={connected} />
             <dt>Events dropped</dt>
-            <dd>{dropped > 0 ? <a href={href("/agents")}>{count(dropped)}</a> : "0"}</dd>
+            <dd>{dropped > 0 ? <a href={href("/hosts")}>{count(dropped)}</a> : "0"}</dd>
           </>
         )}
         {receivers && (

@@ -6,13 +6,14 @@ import { useEffect, useRef, useState } from "preact/hooks";
 import { PRIORITIES } from "../../api/alerts";
 import { query, refreshCount } from "../../api/client";
 import { type Data, useData } from "../../api/data";
-import type { Agents, IncidentGroup, Queue as QueueType } from "../../api/types";
+import type { IncidentGroup, Queue as QueueType } from "../../api/types";
 import { useDecisionKeys } from "../../components/decisions";
 import { subjectFromGroup } from "../../components/decisions/subject";
 import { Loader, Message } from "../../components/states";
 import { count, plural, sanitize } from "../../format";
 import { useKeys } from "../../keys";
 import { href, link, param } from "../../url";
+import { FirstSteps, useFirstSteps } from "./first-steps";
 import { REFRESH_MS } from "./refresh";
 import { Row } from "./row";
 
@@ -149,18 +150,8 @@ export function Queue() {
 }
 
 function EmptyQueue() {
-  const counts = useData<Agents>("/v1/agents?limit=1", REFRESH_MS).value?.counts;
-  if (!param("q") && counts && Object.values(counts).every((count) => count === 0)) {
-    return (
-      <Message title="No agents">
-        <p>
-          Nothing is being monitored unless Falco sends alerts here. To get the command for
-          enrolling a host, run:
-        </p>
-        <code>tiercelctl agents token create</code>
-      </Message>
-    );
-  }
+  const steps = useFirstSteps();
+  if (steps && !param("q")) return <FirstSteps steps={steps} />;
 
   return (
     <Message title={param("q") ? "No matching alerts to triage" : "Nothing to triage"}>
@@ -197,7 +188,7 @@ function Table({ rows, queue }: { rows: QueueRow[]; queue: QueueType }) {
   return (
     <table class="queue" aria-label="Queue">
       <colgroup>
-        <col class="priority-bar" />
+        <col class="level" />
         <col />
         <col class="size" />
         <col class="age" />

@@ -1,12 +1,11 @@
 /** A queue row for an incident group: similar incidents on one or more hosts or workloads. */
-import { Fragment } from "preact";
 import { useState } from "preact/hooks";
 import { priorityClass, shortRuleName } from "../../api/alerts";
 import { can } from "../../api/session";
 import type { IncidentGroup, QueueIncident } from "../../api/types";
 import { acknowledge, openDialog } from "../../components/decisions";
 import { subjectFromGroup } from "../../components/decisions/subject";
-import { age, count, plural, sanitize } from "../../format";
+import { age, count, dateTime, plural, sanitize } from "../../format";
 import { href, incidentUrl, link, navigate } from "../../url";
 
 interface Props {
@@ -17,11 +16,10 @@ interface Props {
   onFocus: () => void;
 }
 
-/** Clicking the name or pressing Enter opens the group's most severe incident. */
+/** Clicking the sentence or pressing Enter opens the group's most severe incident. */
 export function Row({ group, isGone, index, onFocus }: Props) {
   const firstId = group.incidents[0]?.id ?? "";
   const priority = priorityClass(group.priority);
-  const activity = sanitize(group.activity);
 
   const undelivered =
     group.undelivered.length > 0 && `not delivered: ${group.undelivered.join(", ")}`;
@@ -41,25 +39,22 @@ export function Row({ group, isGone, index, onFocus }: Props) {
         navigate(incidentUrl(firstId))
       }
     >
-      <td class="priority-bar" title={priority}>
-        <span class="sr-only">{priority}</span>
+      <td class="only-wide">
+        <span class="priority">{group.priority}</span>
       </td>
       <td class="description">
-        <div>
-          <a class="rule" href={href(incidentUrl(firstId))}>
-            {sanitize(group.name)}
-          </a>
-          {status !== "open" && <span class={`${statusClass} only-narrow`}>{status}</span>}
-          <span class="mono quiet" title={activity}>
-            {activity}
-          </span>
-        </div>
-        <Rules group={group} />
+        <span class="priority only-narrow">{group.priority} </span>
+        <a class="sentence" href={href(incidentUrl(firstId))}>
+          {sanitize(group.summary || group.rule)}
+        </a>
+        <p class="quiet">
+          <b class="where">{sanitize(group.name)}</b> · {sanitize(group.rule)}
+          {status !== "open" && <span class={`${statusClass} only-narrow`}> · {status}</span>}
+        </p>
         {group.total > 1 && <Incidents group={group} />}
       </td>
-      <td class="num quiet only-wide">
-        {plural(group.findings, "finding")}
-        {group.tactics.length > 0 && `, ${plural(group.tactics.length, "tactic")}`}
+      <td class="num quiet only-wide" title={`Since ${dateTime(group.first_seen)}`}>
+        {plural(group.alerts, "alert")}
       </td>
       <td class="num quiet" title={`Last alert received: ${group.last_seen}`}>
         {age(group.last_seen)}
@@ -69,24 +64,6 @@ export function Row({ group, isGone, index, onFocus }: Props) {
         {can("acknowledge") && !isGone && <Buttons group={group} />}
       </td>
     </tr>
-  );
-}
-
-/** Lists rules in the order they first fired, with a count if only some incidents matched. */
-function Rules({ group: { rules, rules_total, total } }: { group: IncidentGroup }) {
-  return (
-    <p class="quiet">
-      {rules.map(({ name, incidents }, index) => (
-        <Fragment key={name}>
-          {index > 0 && " › "}
-          {sanitize(shortRuleName(name))}
-          {incidents < total && (
-            <span class="part">{` (${count(incidents)} of ${count(total)})`}</span>
-          )}
-        </Fragment>
-      ))}
-      {rules_total > rules.length && `, and ${plural(rules_total - rules.length, "more rule")}`}
-    </p>
   );
 }
 

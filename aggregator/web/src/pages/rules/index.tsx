@@ -66,7 +66,7 @@ function describeDifference(rule: Rule, agents: number): string {
 /** Flags a rule for review if most of its incidents were resolved as expected or false positive. */
 function reviewNote({ verdicts }: Rule): string {
   const harmless = verdicts.benign + verdicts.false_positive;
-  return harmless > verdicts.true_positive ? "mostly expected or false positive" : "";
+  return harmless > verdicts.true_positive ? "mostly not attacks" : "";
 }
 
 function headline(rules: number, toReview: number): string {
@@ -114,7 +114,7 @@ function RuleTable({
         <h1>{headline(rows.length, toReview.length)}</h1>
         <span class="legend">
           <span class="true-positive">attack</span>
-          <span class="benign">expected</span>
+          <span class="benign">not an attack</span>
           <span class="false-positive">false positive</span>
         </span>
         <span class="end">

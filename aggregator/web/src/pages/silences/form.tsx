@@ -64,7 +64,7 @@ export function SilenceForm() {
   const submit = async () => {
     const allMatchers = draft.trim() ? [...matchers, draft.trim()] : matchers;
     if (allMatchers.length === 0)
-      return setError("Add at least one matcher, such as hostname = web-3.");
+      return setError("Add at least one condition, such as hostname = web-3.");
 
     const silence = {
       id: param("id") || undefined,
@@ -114,7 +114,7 @@ export function SilenceForm() {
         </Notice>
       )}
       <fieldset class="field">
-        <legend>Matchers (all must match)</legend>
+        <legend>Conditions (all must match)</legend>
         <ul class="editor">
           {matchers.map((matcher) => (
             <li key={matcher}>
@@ -132,7 +132,7 @@ export function SilenceForm() {
           ))}
           <li>
             <input
-              aria-label="New matcher"
+              aria-label="New condition"
               placeholder="field = value"
               value={draft}
               spellcheck={false}

@@ -100,7 +100,7 @@ function Row({ silence, showLastMatch }: { silence: Silence; showLastMatch: bool
           {isUnused && <span class="warn"> No matches in {age(silence.startsAt)}</span>}
         </p>
         <details>
-          <summary class="quiet">Matchers</summary>
+          <summary class="quiet">Conditions</summary>
           {silence.matchers.map((matcher) => (
             <MatcherText key={matcher.text} matcher={matcher} />
           ))}

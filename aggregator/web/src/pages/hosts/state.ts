@@ -2,22 +2,26 @@
 import type { Agent } from "../../api/types";
 import { sanitize } from "../../format";
 
-/** Each state and its label, most urgent first. */
+/** Each state and its label, most urgent first. The first five leave a host unprotected. */
 export const STATES = [
   ["offline", "offline"],
   ["rejected", "rejected"],
   ["failed", "failed"],
+  ["pending", "pending"],
+  ["stopped", "stopped"],
   ["degraded", "degraded"],
   ["dropping", "dropping events"],
   ["missing-hook", "missing hook"],
   ["different", "different rules"],
   ["outdated", "outdated"],
-  ["pending", "pending"],
-  ["stopped", "stopped"],
   ["healthy", "healthy"],
 ] as const;
 
 export type AgentState = (typeof STATES)[number][0];
+
+export function stateName(state: AgentState): string {
+  return STATES.find(([key]) => key === state)?.[1] ?? state;
+}
 
 /** Returns the most urgent state that applies. Agents not running `fleetVersion` are outdated. */
 export function agentState(agent: Agent, fleetVersion: string): AgentState {
@@ -67,7 +71,7 @@ export function describeState(agent: Agent, state: AgentState, fleetVersion: str
     case "pending":
       return "Waiting for the agent to connect";
     case "stopped":
-      return agent.expected ? "Clean shutdown" : "The ephemeral host has gone";
+      return agent.expected ? "The agent was shut down" : "The ephemeral host has gone";
     case "healthy":
       return "";
   }
