@@ -281,10 +281,10 @@ END
   kubectl -n store wait --for condition=Ready pod/cart --timeout 3m
   exploit cart "$(marked_script intruder cart web); setsid sleep 3001 >/dev/null 2>&1 &"
   for number in {1..30}; do
-    echo "--- {apiVersion: v1, kind: Pod, metadata: {name: idle-$number}, spec: {$spec,
+    echo "--- {apiVersion: v1, kind: Pod, metadata: {name: idle-$number, labels: {app: idle}}, spec: {$spec,
       containers: [{name: idle, $image, command: [sh, -c, 'while sleep 60; do :; done']}]}}" | sed 's/^--- /---\n/'
   done | kubectl -n billing create -f -
-  kubectl -n billing wait --for condition=Ready pod --all --timeout 10m
+  kubectl -n billing wait --for condition=Ready pod --selector app=idle --timeout 10m
   kubectl -n store exec cart -c web -- sh -c 'setsid sleep 3002 >/dev/null 2>&1 &'
 
   expect has_recorded 'sleep 3001'
