@@ -302,9 +302,12 @@ fn describe_alert(alert: &Alert) -> String {
             _ => request,
         };
     }
-    alert
+    // An escalation has no command of its own, and can arrive before the alert that completed it.
+    let process = alert.processes.first();
+    let command = alert
         .command()
-        .map_or_else(|| alert.activity(), str::to_owned)
+        .or(process.map(|process| &*process.command_line));
+    command.map_or_else(|| alert.activity(), str::to_owned)
 }
 
 fn pid_and_start(process: &ProcessSummary) -> (u32, u64) {

@@ -8,6 +8,8 @@ export const PADDING = 10;
 export const LABEL_CHARACTER_WIDTH = 7.2;
 export const NOTE_CHARACTER_WIDTH = 5.8;
 const TEXT_WIDTH_MAX = 216;
+/** The layout library leaves no room for a name above a place's first node. */
+const PLACE_NAME_HEIGHT = 13;
 
 export interface Box {
   x: number;
@@ -34,7 +36,14 @@ export function arrange({ nodes, edges }: MapGraph): Drawing {
   const keys = new Map(nodes.map(({ id }, index) => [id, `node${index}`]));
   const key = (id: string) => keys.get(id) ?? "";
   const graph = new Graph({ compound: true });
-  graph.setGraph({ rankdir: "LR", nodesep: 8, edgesep: 4, ranksep: 32, marginx: 1, marginy: 1 });
+  graph.setGraph({
+    rankdir: "LR",
+    nodesep: 8,
+    edgesep: 4,
+    ranksep: 32,
+    marginx: 1,
+    marginy: PLACE_NAME_HEIGHT,
+  });
 
   // The library fills each column from the bottom, so the most important nodes are added last.
   const places = [...new Set(nodes.flatMap(({ place }) => (place ? placeName(place) : [])))];
@@ -65,8 +74,14 @@ export function arrange({ nodes, edges }: MapGraph): Drawing {
   const { width, height } = graph.graph();
   return {
     width,
-    height,
-    places: places.map((name, index) => ({ name, box: box(`place${index}`) })),
+    height: height - PLACE_NAME_HEIGHT + 1,
+    places: places.map((name, index) => {
+      const { y, height, ...sides } = box(`place${index}`);
+      return {
+        name,
+        box: { ...sides, y: y - PLACE_NAME_HEIGHT, height: height + PLACE_NAME_HEIGHT },
+      };
+    }),
     nodes: nodes.map((node) => ({ node, box: box(key(node.id)) })),
     edges: edges.map(({ from, to }) => ({
       to,

@@ -19,6 +19,7 @@ const LEAD_IN_MAX = 10;
 const PROGRAMS_MAX = 6;
 const HOSTS_MAX = 3;
 const ANCESTORS_MAX = 12;
+const ANCESTOR_LENGTH_MAX = 40;
 
 const BACKGROUND_LABELS: Partial<Record<Command["relation"], string>> = {
   unrelated: "background",
@@ -66,6 +67,13 @@ export function toRows(commands: Command[], isShown: (command: Command) => boole
       ...descend(row.command, depth + 1),
     ]);
   return descend(undefined, 0);
+}
+
+/** Keeps a distant ancestor's long command line from pushing the nearer ones out of view. */
+function shorten(command: string): string {
+  return command.length > ANCESTOR_LENGTH_MAX
+    ? `${command.slice(0, ANCESTOR_LENGTH_MAX)}…`
+    : command;
 }
 
 /** Returns the length of the hidden run that each row belongs to, or 0 if it's visible. */
@@ -146,7 +154,7 @@ export function Session({
             <Fragment key={index}>
               {isNewAncestry && (
                 <li class="ancestry dim" title={ancestry}>
-                  <code>{ancestry}</code>
+                  <code>{sanitize([...new Set(ancestors)].map(shorten).join(" › "))}</code>
                 </li>
               )}
               <CommandRow
