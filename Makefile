@@ -67,12 +67,14 @@ release: ## build x86-64 and arm64 artifacts for REGISTRY in target/dist, withou
 
 ##@ Try it
 
-demo: ## start one aggregator and one agent, and show an incident
+demo: ## run a harmless intrusion against a small service, and show its incident (uses sudo if it can)
+	@echo 'The demo uses sudo to install missing build tools, and to start the agent, which needs root to load its'
+	@echo 'BPF programs. The agent sees and can kill only the processes of the demo.'
 	@dev/setup.sh build
 	$(CARGO) build --locked --no-default-features --config dev/demo/quick-build.toml $(BINARIES)
 	@dev/demo/start.sh
 
-demo-stop: ## stop the demo
+demo-stop: ## stop the demo and remove its files
 	@dev/demo/stop.sh
 
 lab: ## start an aggregator and three disposable Debian hosts with agents (as root; see dev/lab/README.md)

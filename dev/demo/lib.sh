@@ -1,61 +1,57 @@
-# Helpers shared by start.sh and stop.sh.
+# Helpers shared by the demo's scripts.
 
 root=$(cd "$(dirname "${BASH_SOURCE[0]}")/../.." && pwd)
 readonly root
 source "$root/dev/shell.sh"
-readonly demo=$root/.demo
 readonly bin=${TIERCEL_BIN_DIR:-$root/target/debug}
-readonly cgroup_name=tiercel-demo
+# The user's files, and the ones that root owns during live capture.
+readonly demo=$root/.demo live=/run/tiercel-demo
 
-say() { printf '%s\n' "$*"; }
 fail() {
   printf 'demo: %s\n' "$*" >&2
   exit 1
 }
 
-# Prints the cgroup v2 mount point, if any.
-cgroup2_mount() { awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts; }
+# Runs live.sh as root.
+run_live() { # run_live ARGUMENT...
+  local command=(env "TIERCEL_BIN_DIR=$bin" "$root/dev/demo/live.sh" "$@")
+  if [ "$(id -u)" -eq 0 ]; then "${command[@]}"; else
+    sudo --prompt "[sudo] password for %p, to $1 the demo's agent: " "${command[@]}"
+  fi
+}
 
 # Prints a process's start time in clock ticks. Used to detect PID reuse.
-start_ticks() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | awk '{ print $20 }'; }
+start_ticks() { sed 's/.*) //' "/proc/$1/stat" 2>/dev/null | awk '$1 != "Z" { print $20 }'; }
 
-save_pid() { # save_pid NAME PID
-  printf '%s %s\n' "$2" "$(start_ticks "$2")" >"$demo/run/$1.pid"
+# start_daemon PREFIX COMMAND...: writes PREFIX.pid and PREFIX.log
+start_daemon() {
+  setsid "${@:2}" </dev/null >"$1.log" 2>&1 &
+  echo "$! $(start_ticks $!)" >"$1.pid"
 }
 
-is_running() { # is_running NAME
+has_exited() { [ -z "$2" ] || [ "$(start_ticks "$1")" != "$2" ]; } # has_exited PID TICKS
+
+# stop_daemon PREFIX: sends SIGTERM, then SIGKILL after 15 s
+stop_daemon() {
   local pid ticks
-  [ -r "$demo/run/$1.pid" ] || return 1
-  read -r pid ticks <"$demo/run/$1.pid"
-  [ -n "$ticks" ] && [ "$(start_ticks "$pid")" = "$ticks" ]
+  [ -r "$1.pid" ] || return 0
+  read -r pid ticks <"$1.pid"
+  has_exited "$pid" "$ticks" || kill -TERM "$pid"
+  wait_until 15 has_exited "$pid" "$ticks" || kill -KILL "$pid"
 }
 
-stop() { # stop NAME: sends SIGTERM, then SIGKILL after 15 s
-  local pid ticks
-  is_running "$1" || {
-    rm -f "$demo/run/$1.pid"
-    return 0
-  }
-  read -r pid ticks <"$demo/run/$1.pid"
-  kill -TERM "$pid" 2>/dev/null
-  for _ in $(seq 150); do
-    is_running "$1" || {
-      say "stopped $1 (pid $pid)"
-      rm -f "$demo/run/$1.pid"
-      return 0
-    }
-    sleep 0.1
-  done
-  kill -KILL "$pid" 2>/dev/null
-  say "killed $1 (pid $pid): still running 15 s after SIGTERM"
-  rm -f "$demo/run/$1.pid"
-}
-
-stop_all() {
-  stop agent
-  stop aggregator
-  local cgroup
-  cgroup=$(cgroup2_mount)
-  [ -z "$cgroup" ] || [ ! -d "$cgroup/$cgroup_name" ] ||
-    rmdir "$cgroup/$cgroup_name" 2>/dev/null || true
+# start_agent DIRECTORY INGEST_PORT STATUS_PORT: reads the capture and response settings from stdin
+start_agent() {
+  install -m 600 -t "$1" "$demo"/certs/{ca.pem,"agent-$(uname -n)".{pem,key}}
+  cat - /dev/fd/3 >"$1/agent.yaml" 3<<YAML
+uplink:
+  aggregators: ["127.0.0.1:$2"]
+  server_name: localhost
+  tls: {ca_file: $1/ca.pem, cert_file: $1/agent-$(uname -n).pem, key_file: $1/agent-$(uname -n).key}
+  spool: {directory: $1/spool}
+webserver: {listen: 127.0.0.1:$3}
+YAML
+  start_daemon "$1/agent" "$bin/tiercel-agent" run --config "$1/agent.yaml"
+  wait_until 60 curl -sf --noproxy '*' "http://127.0.0.1:$3/readyz" ||
+    fail "the agent is not ready after 60 s: $(tail -n 5 "$1/agent.log")"
 }

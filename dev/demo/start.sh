@@ -1,8 +1,9 @@
 #!/usr/bin/env bash
-# Starts an aggregator and an agent, triggers alerts, and shows the resulting incident. Fails if any
-# step produces an unexpected result.
+# Starts an aggregator, an agent and a small service, attacks the service, and shows the incident.
+# Without root or BPF, or if TIERCEL_DEMO_REPLAY is set, the agent replays a recording instead.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+source "$root/dev/demo/shop.sh"
 
 free_port() { # free_port PORT: prints the first free loopback port, starting at PORT
   local port=$1
@@ -10,41 +11,22 @@ free_port() { # free_port PORT: prints the first free loopback port, starting at
   echo "$port"
 }
 
-api() {
-  curl -sS --fail --cacert "$demo/certs/ca.pem" --cert "$demo/certs/client-operator.pem" \
-    --key "$demo/certs/client-operator.key" "https://localhost:$api_port$1"
-}
-
-prepare() {
-  [ -x "$bin/tiercel-agent" ] || fail "no binaries in $bin; run 'make demo'"
-  mkdir -p "$demo"/{run,log,certs,data,spool}
-  stop_all
-  # Delete all state except certificates, or the alert would be deduplicated against the last run.
-  rm -rf "$demo"/{log,data,spool}/*
-  ingest_port=$(free_port 5050) raft_port=$(free_port 5051) input_port=$(free_port 2801)
-  api_port=$(free_port 2802) status_port=$(free_port 8765) download_port=$(free_port 8080)
-}
-
 create_certificates() {
-  [ -e "$demo/certs/ca.pem" ] ||
-    "$bin/tiercel-certs" init --dir "$demo/certs" --trust-domain demo >/dev/null
-  local peer
-  for peer in "aggregator one" "agent $(uname -n)" "client operator"; do
-    # shellcheck disable=SC2086 # two words: role and name
-    set -- $peer
-    local role=()
-    [ "$1" != client ] || role=(--role analyst)
-    [ -e "$demo/certs/$1-$2.pem" ] ||
-      "$bin/tiercel-certs" issue "$1" "$2" "${role[@]}" --dir "$demo/certs" >/dev/null
-  done
-  agent_certificate=$demo/certs/agent-$(uname -n)
+  "$bin/tiercel-certs" init --dir "$demo/certs" --trust-domain demo
+  "$bin/tiercel-certs" issue aggregator one --dir "$demo/certs"
+  "$bin/tiercel-certs" issue agent "$(uname -n)" --dir "$demo/certs"
+  "$bin/tiercel-certs" issue client operator --role admin --dir "$demo/certs"
+  cat >"$demo/env" <<SH
+export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
+export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
+SH
 }
 
 start_aggregator() {
   cat >"$demo/aggregator.yaml" <<YAML
 member: {id: 1, name: one}
 data_dir: $demo/data
-directories: {outputs: [$demo/log]}
+directories: {outputs: [$demo/notifications]}
 listen: {ingest: 127.0.0.1:$ingest_port, raft: 127.0.0.1:$raft_port, http_input: 127.0.0.1:$input_port, api: 127.0.0.1:$api_port}
 tls: {ca_file: $demo/certs/ca.pem, cert_file: $demo/certs/aggregator-one.pem, key_file: $demo/certs/aggregator-one.key}
 cluster:
@@ -57,177 +39,68 @@ YAML
   cat >"$demo/shared.yaml" <<YAML
 http_input: {allow_unauthenticated: true}    # for tiercel-loadtest
 route: {receiver: pager}
-receivers: [{name: pager, mode: notify, file: {path: $demo/log/notifications.jsonl}}]
+receivers: [{name: pager, mode: notify, file: {path: $demo/notifications/pager.jsonl}}]
 YAML
-  "$bin/tiercel-aggregator" run --config "$demo/aggregator.yaml" >"$demo/log/aggregator.log" 2>&1 &
-  save_pid aggregator $!
-  wait_until 30 curl -sf "http://127.0.0.1:$input_port/readyz" ||
-    fail "aggregator is not ready after 30 s: $(tail -n 5 "$demo/log/aggregator.log")"
+  start_daemon "$demo/aggregator" "$bin/tiercel-aggregator" run --config "$demo/aggregator.yaml"
+  wait_until 60 curl -sf --noproxy '*' "http://127.0.0.1:$input_port/readyz" ||
+    fail "the aggregator is not ready after 60 s: $(tail -n 5 "$demo/aggregator.log")"
 }
 
-# Scopes the agent to the demo's cgroup. If that cgroup can't be created, falls back to this
-# script's descendants.
-choose_scope() {
-  local mount
-  mount=$(cgroup2_mount)
-  if [ -n "$mount" ] && mkdir -p "$mount/$cgroup_name" 2>/dev/null; then
-    scope_cgroup=$mount/$cgroup_name
-    scope="cgroup: $scope_cgroup"
-  else
-    scope_cgroup=
-    scope="process_tree: $$"
-  fi
+can_capture() {
+  [ -z "${TIERCEL_DEMO_REPLAY:-}" ] && { [ "$(id -u)" -eq 0 ] || command -v sudo >/dev/null; }
 }
 
-start_agent() {
-  choose_scope
-  local capture="source: kernel"
-  if [ -n "${TIERCEL_DEMO_REPLAY:-}" ] || ! "$bin/tiercel-agent" doctor >"$demo/log/doctor.log" 2>&1; then
-    capture="source: recording"$'\n'"  recording: $root/dev/demo/demo.tcap"
-    scope=
-  fi
-  cat >"$demo/agent.yaml" <<YAML
-rules: {watch: true}
-capture:
-  $capture
-${scope:+  scope: {$scope\}}
-uplink:
-  aggregators: ["127.0.0.1:$ingest_port"]
-  server_name: localhost
-  tls: {ca_file: $demo/certs/ca.pem, cert_file: $agent_certificate.pem, key_file: $agent_certificate.key}
-  spool: {directory: $demo/spool}
-outputs:
-  file: {enabled: true, path: $demo/log/alerts.jsonl, format: json}
-webserver: {listen: 127.0.0.1:$status_port}
-YAML
-  "$bin/tiercel-agent" run --config "$demo/agent.yaml" >"$demo/log/agent.log" 2>&1 &
-  save_pid agent $!
-  wait_until 30 curl -sf "http://127.0.0.1:$status_port/readyz" ||
-    fail "agent is not ready after 30 s: $(tail -n 5 "$demo/log/agent.log")"
+ctl() { (source "$demo/env" && no_proxy='*' tiercelctl "$@"); }
+expect() { wait_until 60 "$@" || fail "timed out waiting for: $*; see the logs in $demo and $live"; }
+
+incident_id() { ctl incidents list --output json | jq -ers 'first(.[] | select(.origin.kind == "service")).id'; }
+
+has_run() { # has_run COMMAND
+  ctl incidents show "$(incident_id)" --output json | jq -e --arg command "$1" 'any(.activity.commands[]; .command == $command)'
 }
 
-# Starts the shell that runs the simulated attack. It reads commands from a pipe, so the incident
-# shows them as typed, without `bash -c` wrappers.
-start_attack_shell() {
-  coproc attack_shell {
-    [ -z "$scope_cgroup" ] || echo $BASHPID >"$scope_cgroup/cgroup.procs"
-    no_proxy='*' exec bash
-  }
-}
+has_last_alert() { ctl incidents list --output json | grep 'Downloaded code run by a network service'; }
 
-attack() { # attack COMMANDS: runs them in the attack shell and waits for them to finish
-  local status
-  echo "{ $1; } >/dev/null; echo \$?" >&"${attack_shell[1]}"
-  read -r status <&"${attack_shell[0]}"
-  [ "$status" = 0 ] || fail "'$1' exited with status $status"
-}
-
-# Prints the alerts for `cat /etc/shadow`, oldest first.
-shadow_alerts() {
-  api "/api/v1/alerts?text=/etc/shadow" |
-    jq '[.alerts[] | select(.output_fields["proc.cmdline"] == "cat /etc/shadow")] | reverse'
-}
-has_outcomes() { [ "$(shadow_alerts | jq -r 'map(.outcome.kind) | join(" ")')" = "$1" ]; }
-is_notified_once() {
-  [ "$(grep -c '"proc.cmdline":"cat /etc/shadow"' "$demo/log/notifications.jsonl")" = 1 ]
-}
-expect() { wait_until 20 "$@" || fail "timed out waiting for: $*; see $demo/log"; }
-
-expect_first_alert() {
-  expect has_outcomes notified
-  expect is_notified_once
-}
-
-# Serves a no-op script to a single client.
-serve_script() { # serve_script READY_FILE
-  # shellcheck disable=SC2016 # Perl variables
-  timeout 20 perl -MIO::Socket::INET -e '
-    my $server = IO::Socket::INET->new(LocalAddr => $ARGV[0], Listen => 1, ReuseAddr => 1) or die $!;
-    open my $ready, ">", $ARGV[1];
-    my $client = $server->accept;
-    while (<$client>) { last unless /\S/ }
-    print $client "HTTP/1.0 200 OK\r\n\r\ntrue\n"' "127.0.0.1:$download_port" "$1"
-}
-
-has_download_alert() {
-  api "/api/v1/alerts?text=tiercel-demo" |
-    jq -e '.alerts[] | select(.rule == "Downloaded file executed")'
-}
-
-simulate_attack() {
-  local directory
-  directory=$(mktemp -d /tmp/tiercel-demo.XXXXXX)
-  start_attack_shell
-
-  # No rule matches `uname`, but the incident still shows it.
-  attack 'uname -r && cat /etc/shadow'
-  expect_first_alert
-
-  # Repeating the command must not send a second notification.
-  attack 'cat /etc/shadow'
-  expect has_outcomes "notified duplicate"
-  expect is_notified_once
-
-  serve_script "$directory/ready" &
-  expect test -e "$directory/ready"
-  attack "cd $directory && curl -sfo payload http://127.0.0.1:$download_port/"
-  attack 'mv payload update.sh && sh update.sh'
-  expect has_download_alert
-  rm -r "$directory"
-}
-
-# Prints the ID of the incident that contains the first alert.
-incident_id() { api "/api/v1/incidents?text=/etc/shadow" | jq -er 'first(.incidents[]).id'; }
-
-# Checks that the incident's activity includes the downloaded script, a file hash, and a command
-# that didn't trigger an alert.
-has_activity() { # has_activity ID
-  api "/api/v1/incidents/$1" | jq -e '.activity
-    | any(.commands[]; .command == "uname -r" and .findings == [])
-      and any(.commands[]; .command == "sh update.sh" and .program != "")
-      and any(.indicators[]; .kind == "hash" and (.routine | not))'
-}
-
-login_link() { grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/log/aggregator.log"; }
+login_link() { grep -om 1 'https://[^ "]*login#link=[^ "]*' "$demo/aggregator.log"; }
 
 show_incident() {
-  local link id
-  expect incident_id
-  id=$(incident_id)
-  [ -z "$scope" ] || expect has_activity "$id"
-  expect login_link
-  link=$(login_link)
-  cat >"$demo/env" <<SH
-export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
-export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
-SH
-  # The first three paragraphs of the report are the summary, the details and the timeline.
-  # shellcheck disable=SC1091 # written above
-  (source "$demo/env" && tiercelctl incidents show "$id") | awk -v RS= 'NR <= 3 { print "\n" $0 }'
+  local id link
+  id=$(incident_id) link=$(login_link)
+  ctl incidents show "$id" --output json | jq -r '.summary, "",
+    (.activity.commands[] | select(.parent == null) | "  $ " + (.command | ltrimstr("sh -c ")))' | fold -s -w 120
 
   cat <<TEXT
 
-Open the incident: ${link%%/login#*}/incidents/$id#${link#*#}
+$1
+  ${link%%/login#*}/incidents/$id#${link#*#}
 
-Try next:
-  source .demo/env && tiercelctl incidents queue    # triage from the command line
-  jq . .demo/log/notifications.jsonl                # see the notifications
-  make demo-stop                                    # stop the agent and the aggregator
+Your browser will warn about the demo's own certificate. The link works once, and lets you choose a password.
+For the command line, run \`source .demo/env\` and \`tiercelctl incidents show $id\`.
+To stop the demo and remove its files, run \`make demo-stop\`.
 TEXT
 }
 
-prepare
-create_certificates
+[ -x "$bin/tiercel-agent" ] || fail "no binaries in $bin; run 'make demo'"
+"$root/dev/demo/stop.sh"
+mkdir -p "$demo/notifications"
+ingest_port=$(free_port 5050) raft_port=$(free_port $((ingest_port + 1)))
+input_port=$(free_port 2801) api_port=$(free_port $((input_port + 1)))
+status_port=$(free_port 8765) shop_port=$(free_port 8080)
+create_certificates >/dev/null
 start_aggregator
-start_agent
-say
-if [ -n "$scope" ]; then
-  simulate_attack
-  say "Simulated a harmless attack: read /etc/shadow twice, then downloaded, renamed and ran a script."
+
+if can_capture && run_live start "$shop_port" "$ingest_port" "$status_port"; then
+  attack_shop "$shop_port"
+  expect has_run 'sleep 3600'
+  heading="Tiercel captured a harmless intrusion into the demo's own web service:"
+  invitation='The implant is still running, and exits by itself in an hour. Open the incident to kill it:'
 else
-  expect_first_alert
-  say "Replayed a recorded attack that reads /etc/shadow directly and through a symlink."
-  [ -n "${TIERCEL_DEMO_REPLAY:-}" ] ||
-    say "Live capture requires root and a kernel with BTF; see .demo/log/doctor.log."
+  start_agent "$demo" "$ingest_port" "$status_port" <<<"capture: {source: recording, recording: $root/dev/demo/intrusion.tcap}"
+  heading='Live capture needs sudo and a kernel with BTF, so Tiercel replayed a recording of a harmless intrusion:'
+  invitation='A recording leaves nothing to kill. Open the incident:'
 fi
-show_incident
+
+expect has_last_alert
+expect login_link
+printf '\n%s\n\n' "$heading"
+show_incident "$invitation"

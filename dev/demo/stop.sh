@@ -1,11 +1,9 @@
 #!/usr/bin/env bash
-# Stops the demo. Leaves the certificates, spool and logs in .demo.
+# Stops the demo's processes and removes its files.
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-[ -d "$demo/run" ] || {
-  say "nothing to stop"
-  exit 0
-}
-stop_all
-say "logs are in $demo/log; delete $demo to remove all data"
+stop_daemon "$demo/agent"
+[ ! -e "$live" ] || run_live stop
+stop_daemon "$demo/aggregator"
+rm -rf "$demo"

@@ -39,7 +39,7 @@ create_files() {
   cat "$root"/detection/rules/{00-lists-macros,03-declarations,04-exemptions,05-common-macros}.yaml >falco_rules.yaml
   cp "$root/detection/rules/10-credentials.yaml" falco_rules.local.yaml
   cp "$root/tests/operations/import/falcosidekick.yaml" config.yaml
-  cp "$root/dev/demo/demo.tcap" work.tcap
+  cp "$root/tests/support/shadow.tcap" work.tcap
   openssl rand -hex 16 >falco-token
   mkdir rules.d gpu.d
   echo '- {rule: Netcat, desc: x, condition: evt.type = execve and proc.name = nc, output: x, priority: NOTICE}' >rules.d/own.yaml

@@ -50,7 +50,7 @@ install_rust_tests() { # install_rust_tests ARCH ROOT
   "${install[@]}" -t "$root$PWD/$bin_dir" "$bin_dir/tiercel-certs" "$root/usr/bin/tiercel-agent"
 
   mkdir -p "$root$PWD/node-agent" "$root/compat"
-  cp -r --parents detection/rules dev/demo/demo.tcap "$root$PWD"
+  cp -r --parents detection/rules tests/support/shadow.tcap "$root$PWD"
   local falco_rules=${TIERCEL_COMPAT_DIR:-.compat-data}/rules
   [ ! -d "$falco_rules" ] || cp -r "$falco_rules" "$root/compat/"
 }

@@ -95,7 +95,7 @@ YAML
 node: {name: web-1}
 rules: {builtin: false, files: [web-1/rules.yaml]}
 kubernetes_audit: {file: web-1/audit.log}
-capture: {source: recording, recording: $root/dev/demo/demo.tcap}    # avoids BPF, which requires root
+capture: {source: recording, recording: $root/tests/support/shadow.tcap}    # avoids BPF, which requires root
 uplink:
   aggregators: ["$network.1:5050", "$network.2:5050", "$network.3:5050"]
   tls: {ca_file: web-1/ca.pem, cert_file: web-1/agent-web-1.pem, key_file: web-1/agent-web-1.key}

@@ -622,9 +622,7 @@ fn find_or_create_capture_file(directory: &Path) -> anyhow::Result<Option<PathBu
             Err(error) => println!("failed to create a capture file: {error:#}"),
         }
     }
-    let bundled =
-        ["dev/demo/demo.tcap", "loadtest/fixtures/demo.tcap"].map(|path| workspace().join(path));
-    Ok(bundled.into_iter().find(|path| path.is_file()))
+    Ok(Some(workspace().join("dev/demo/intrusion.tcap")).filter(|path| path.is_file()))
 }
 
 /// Runs [`WORKLOAD`] and records only its events to a capture file at `path`.

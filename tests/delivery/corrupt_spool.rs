@@ -386,5 +386,5 @@ fn segments(spool: &Path) -> Vec<PathBuf> {
 
 /// Returns a recording with no events that match the test's rule.
 fn recording() -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("../dev/demo/demo.tcap")
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("support/shadow.tcap")
 }

@@ -247,7 +247,7 @@ fn web_ui_works_in_a_browser() {
         uplink,
     };
     let _agent = Agent::start_with(&scratch.join("agent"), &setup, |config| {
-        config["capture"] = json!({ "source": "recording", "recording": web_dir().join("../../dev/demo/demo.tcap") });
+        config["capture"] = json!({ "source": "recording", "recording": web_dir().join("../../tests/support/shadow.tcap") });
         config["kubernetes_audit"] = json!({ "webhook": { "listen": audit_webhook } });
     })
     .unwrap();
