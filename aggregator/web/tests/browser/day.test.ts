@@ -302,7 +302,9 @@ test.runIf(process.env.TIERCEL_BENCH)(
       await page.waitForLoadState("networkidle");
       add(`${name}, requests only`, await page.evaluate(replayRequests));
     };
-    for (let row = 0; row < 40; row++) {
+    const rowCount = await page.locator("tbody.open tr").count();
+    for (let round = 0; round < 40; round++) {
+      const row = round % rowCount;
       await load("Overview", "from its URL", page.goto("/"));
       await load(
         "Incident",
