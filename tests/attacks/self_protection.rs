@@ -426,6 +426,34 @@ fn sigkill_is_reported_after_restart() {
     assert_eq!(count, 1, "a clean shutdown must not be reported");
 }
 
+#[test]
+fn restart_with_a_narrower_scope_is_reported() {
+    const RULE: &str = "Tiercel internal: capture scope changed";
+
+    let Some(mut setup) = Setup::new("restart_with_a_narrower_scope_is_reported") else {
+        return;
+    };
+    setup.agent.terminate().unwrap();
+    setup.agent.restart().unwrap();
+
+    // The file changes while the agent is stopped, so nothing else notices.
+    setup.agent.terminate().unwrap();
+    let mut decoy = Command::new("sleep").arg("60").spawn().unwrap();
+    let path = setup.scratch.join("agent/agent.yaml");
+    let mut config: Value = serde_json::from_slice(&std::fs::read(&path).unwrap()).unwrap();
+    config["capture"]["scope"] = json!({ "process_tree": decoy.id() });
+    std::fs::write(&path, config.to_string()).unwrap();
+    setup.agent.restart().unwrap();
+
+    let alert = setup.wait_for_alert(RULE, &format!("captures only process {} ", decoy.id()));
+    assert_eq!(alert["priority"], "Critical");
+    let alerts = setup.internal_alerts();
+    let count = alerts.iter().filter(|alert| alert["rule"] == RULE).count();
+    assert_eq!(count, 1, "an unchanged scope must not be reported");
+    decoy.kill().unwrap();
+    decoy.wait().unwrap();
+}
+
 /// Replaces the host's mount at `path` with a new filesystem, visible only to this thread and its
 /// child processes.
 fn mount_privately(filesystem: &str, path: &str) {

@@ -77,6 +77,9 @@ internal_rules! {
     /// wasn't monitored. When possible, it also identifies who killed the agent, or which CPU or
     /// memory limit the agent probably hit. Critical; Warning after a reboot.
     MonitoringGap(Agent, SILENCEABLE) = "Tiercel internal: monitoring gap",
+    /// The agent restarted with a different `capture.scope` or `capture.source`, and doesn't
+    /// capture the whole host. Critical.
+    CaptureScopeChanged(Agent, SILENCEABLE) = "Tiercel internal: capture scope changed",
     /// A reload or restart changed the active rules. The alert lists the `added`, `removed`,
     /// `changed` and `inactive` rules, the old and new digests, and the last process to modify a
     /// rule file. Critical if a rule was removed or disabled; otherwise Warning.

@@ -16,6 +16,7 @@ use tiercel_agent_host::shutdown::{self, GRACE_PERIOD, ShutdownReport, StopReaso
 use tiercel_agent_journal::Journal;
 use tiercel_agent_response::ResponderHandle;
 use tiercel_agent_uplink::{ConnectionState, UplinkHandle};
+use tiercel_alert::Alert;
 use tiercel_detection::OutputContext;
 use tiercel_health::State;
 use tokio::signal::unix::Signal;
@@ -33,7 +34,7 @@ use crate::messages::InternalAlert;
 use crate::requests::{Flagger, Requests};
 use crate::rules::{Bundles, Reloader};
 use crate::self_protection::actor::{SelfProtectionActor, StopSelfProtection};
-use crate::self_protection::{Monitor, MonitorOptions};
+use crate::self_protection::{Monitor, MonitorOptions, scope_change};
 use crate::status::{self, Server};
 
 /// Portion of the shutdown grace period reserved for the steps that follow stopping capture.
@@ -98,8 +99,9 @@ impl RunningAgent {
         if let Some(uplink) = &uplink {
             supervision.monitor_uplink(uplink);
             uplink.set_request_handler(requests);
-            report_lost_alerts(uplink, &context, &detect).await?;
+            report(uplink.status().data_loss_alert(&context, now()), &detect).await?;
         }
+        report(scope_change::check(config, now(), &context), &detect).await?;
 
         if let Some(journal) = journal.clone() {
             supervision.add_health_probe(move || journal.report_health());
@@ -156,6 +158,7 @@ impl RunningAgent {
             self_protection: self_protection.clone().map(Addr::recipient),
         };
         reloader.start(hangup).await?;
+        scope_change::save(config);
 
         let shutdown_report = Arc::clone(&supervision.shutdown_report);
         Ok(Self {
@@ -260,13 +263,9 @@ fn start_on_arbiter<A: Actor<Context = Context<A>> + Send>(
     })
 }
 
-/// Reports any alerts lost from the spool while the agent was down.
-async fn report_lost_alerts(
-    uplink: &UplinkHandle,
-    context: &OutputContext,
-    detect: &Addr<DetectActor>,
-) -> anyhow::Result<()> {
-    let Some(alert) = uplink.status().data_loss_alert(context, now()) else {
+/// Raises an alert about something that happened while the agent was down.
+async fn report(alert: Option<Alert>, detect: &Addr<DetectActor>) -> anyhow::Result<()> {
+    let Some(alert) = alert else {
         return Ok(());
     };
     detect

@@ -10,6 +10,7 @@ pub mod privileges;
 mod repair;
 mod rule_writers;
 mod run_marker;
+pub(crate) mod scope_change;
 mod tamper;
 
 pub use file_watch::{FileWatch, protected_paths};
