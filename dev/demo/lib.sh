@@ -40,6 +40,14 @@ stop_daemon() {
   wait_until 15 has_exited "$pid" "$ticks" || kill -KILL "$pid"
 }
 
+# Stops what runs without root, and removes its files.
+stop_own_processes() {
+  [ ! -e "$demo" ] || [ -w "$demo" ] || fail "$demo belongs to another user; run 'sudo make demo-stop'"
+  stop_daemon "$demo/agent"
+  stop_daemon "$demo/aggregator"
+  rm -rf "$demo"
+}
+
 # start_agent DIRECTORY INGEST_PORT STATUS_PORT: reads the capture and response settings from stdin
 start_agent() {
   install -m 600 -t "$1" "$demo"/certs/{ca.pem,"agent-$(uname -n)".{pem,key}}

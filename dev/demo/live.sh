@@ -18,6 +18,7 @@ stop
 [ "$1" = start ] || exit 0
 
 shop_cgroup >/dev/null || fail "cgroup v2 is not mounted"
+perl -MIO::Socket::INET -e 1 || fail "the service needs Perl"
 report=$("$bin/tiercel-agent" doctor --config /dev/null 2>&1) || fail "$report"
 
 trap stop EXIT

@@ -32,7 +32,7 @@ start_shop() { # start_shop PORT
     )
   fi
   # A connection would start the intrusion, so look for the listening socket instead.
-  wait_until 30 grep -q "$(printf ':%04X 00000000:0000 0A' "$1")" /proc/net/tcp
+  wait_until 30 grep -q "$(printf ':%04X 00000000:0000 0A' "$1")" /proc/net/tcp || fail "the service did not start"
 }
 
 attack_shop() { # attack_shop PORT
@@ -45,7 +45,8 @@ stop_shop() {
   if has_systemd; then
     systemctl stop $shop_unit
   else
-    xargs --no-run-if-empty kill -KILL <"$cgroup/cgroup.procs"
+    # shellcheck disable=SC2046 # one word per PID
+    kill -KILL $(<"$cgroup/cgroup.procs") 2>/dev/null || true
     wait_until 15 rmdir "$cgroup"
   fi
 }

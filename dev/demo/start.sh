@@ -2,6 +2,8 @@
 # Starts an aggregator, an agent and a small service, attacks the service, and shows the incident.
 # Without root or BPF, or if TIERCEL_DEMO_REPLAY is set, the agent replays a recording instead.
 set -euo pipefail
+# The log has a login link.
+umask 077
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 source "$root/dev/demo/shop.sh"
 
@@ -17,8 +19,8 @@ create_certificates() {
   "$bin/tiercel-certs" issue agent "$(uname -n)" --dir "$demo/certs"
   "$bin/tiercel-certs" issue client operator --role admin --dir "$demo/certs"
   cat >"$demo/env" <<SH
-export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=$demo/certs/ca.pem PATH=$bin:\$PATH
-export TIERCEL_CERT=$demo/certs/client-operator.pem TIERCEL_KEY=$demo/certs/client-operator.key
+export TIERCEL_SERVER=https://localhost:$api_port TIERCEL_CA=${demo@Q}/certs/ca.pem PATH=${bin@Q}:\$PATH
+export TIERCEL_CERT=${demo@Q}/certs/client-operator.pem TIERCEL_KEY=${demo@Q}/certs/client-operator.key
 SH
 }
 
@@ -81,7 +83,8 @@ TEXT
 }
 
 [ -x "$bin/tiercel-agent" ] || fail "no binaries in $bin; run 'make demo'"
-"$root/dev/demo/stop.sh"
+stop_own_processes
+trap 'echo "demo: run \`make demo-stop\` to clean up" >&2' EXIT
 mkdir -p "$demo/notifications"
 ingest_port=$(free_port 5050) raft_port=$(free_port $((ingest_port + 1)))
 input_port=$(free_port 2801) api_port=$(free_port $((input_port + 1)))
@@ -96,7 +99,7 @@ if can_capture && run_live start "$shop_port" "$ingest_port" "$status_port"; the
   invitation='The implant is still running, and exits by itself in an hour. Open the incident to kill it:'
 else
   start_agent "$demo" "$ingest_port" "$status_port" <<<"capture: {source: recording, recording: $root/dev/demo/intrusion.tcap}"
-  heading='Live capture needs sudo and a kernel with BTF, so Tiercel replayed a recording of a harmless intrusion:'
+  heading='Tiercel could not capture live, which needs sudo and BPF. It replayed a recording of a harmless intrusion:'
   invitation='A recording leaves nothing to kill. Open the incident:'
 fi
 
@@ -104,3 +107,4 @@ expect has_last_alert
 expect login_link
 printf '\n%s\n\n' "$heading"
 show_incident "$invitation"
+trap - EXIT

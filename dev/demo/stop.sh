@@ -3,7 +3,5 @@
 set -euo pipefail
 source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
-stop_daemon "$demo/agent"
-[ ! -e "$live" ] || run_live stop
-stop_daemon "$demo/aggregator"
-rm -rf "$demo"
+stop_own_processes
+[ ! -e "$live" ] || run_live stop || fail "the agent is still running as root; try again"
