@@ -52,7 +52,11 @@ impl Workload {
             skip(format!("scenario `{scenario}`: {missing_requirement}"));
             return None;
         }
-        let directory = tempfile::tempdir().unwrap();
+        // On Debian 13, /tmp is mounted with `nosuid`.
+        let directory = match scenario {
+            "exec of privileged files" => tempfile::tempdir_in("/var/tmp").unwrap(),
+            _ => tempfile::tempdir().unwrap(),
+        };
         let mut command = Command::new(std::env::current_exe().unwrap());
         configure(&mut command);
         let child = command

@@ -467,6 +467,9 @@ fn open_with_flags(directory: &Path) {
 }
 
 fn open_by_handle(path: &Path) {
+    // The handle is looked up in the working directory's filesystem.
+    std::env::set_current_dir(path.parent().unwrap()).unwrap();
+
     // `struct file_handle`: size, type, handle.
     let mut handle = [0u32; 34];
     handle[0] = 128;

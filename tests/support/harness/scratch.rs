@@ -1,10 +1,11 @@
 //! Per-test temporary directories.
 
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 
-/// A directory under `/tmp`, deleted when dropped unless `TIERCEL_TEST_KEEP` is set.
+/// A temporary directory, deleted when dropped unless `TIERCEL_TEST_KEEP` is set.
 #[derive(Debug)]
 pub struct Scratch {
     directory: tempfile::TempDir,
@@ -16,9 +17,17 @@ impl Scratch {
     /// # Errors
     /// Fails if the directory cannot be created.
     pub fn new(name: &str) -> anyhow::Result<Self> {
+        // Some tests make hard links to files in /etc, and Debian 13 mounts a tmpfs at /tmp.
+        let device = |path| std::fs::metadata(path).map(|metadata| metadata.dev()).ok();
+        let parent = if device("/tmp") == device("/etc") {
+            "/tmp"
+        } else {
+            "/var/tmp"
+        };
+
         let mut directory = tempfile::Builder::new()
             .prefix(&format!("tiercel-{name}-"))
-            .tempdir_in("/tmp")
+            .tempdir_in(parent)
             .context("failed to create a temporary directory")?;
         directory.disable_cleanup(std::env::var_os("TIERCEL_TEST_KEEP").is_some());
         Ok(Self { directory })
