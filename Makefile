@@ -1,6 +1,6 @@
 # On a fresh Debian or Ubuntu machine:
-#   make demo    install dependencies, build, start one aggregator and one agent, show an incident
-#   make test    test every feature, with real BPF programs, clusters and a browser (uses sudo)
+#   make demo    install the build tools, build, run a harmless intrusion and show its incident
+#   make test    test every crate, with real BPF programs, clusters and a browser (uses sudo)
 # If you have only a compiler:
 #   make test-unit
 
@@ -44,7 +44,7 @@ docs: ## build the manual in target/book
 	PATH="$$PATH:.tools/mdbook/bin" mdbook build docs
 
 reference: ## regenerate the pages in docs/reference (update the schemas with UPDATE_EXPECT=1 first)
-	@dev/setup.sh test
+	@dev/setup.sh test-integration
 	$(CARGO) build --locked $(BINARIES)
 	PATH="$(CURDIR)/target/debug:$$PATH" .tools/bin/python3 -B dev/docs/reference.py
 
@@ -68,6 +68,7 @@ release: ## build x86-64 and arm64 artifacts for REGISTRY in target/dist, withou
 ##@ Try it
 
 demo: ## run a harmless intrusion against a small service, and show its incident (uses sudo if it can)
+	@[ "$${SUDO_USER:-root}" = root ] || [ "$$(id -u)" != 0 ] || { echo "Run 'make demo' without sudo, so that only the agent runs as root." >&2; exit 1; }
 	@echo 'The demo uses sudo to install missing build tools, and to start the agent, which needs root to load its'
 	@echo 'BPF programs. The agent sees and can kill only the processes of the demo.'
 	@dev/setup.sh build
@@ -97,11 +98,15 @@ lifecycle: ## create, reconfigure, restore and upgrade a cluster, showing each c
 
 ##@ Test
 
-test: ## test every feature (uses sudo); TEST_ARGS takes nextest filters
+test: ## test every crate, with BPF programs, clusters and a browser (uses sudo); TEST_ARGS takes test names
 	@dev/setup.sh test
 	@dev/test.sh default $(TEST_ARGS)
 
-test-all: ## also run the slow tests: more seeds, an upgrade, large third-party services, workloads, disguised attacks and two kernels
+test-integration: ## test with container runtimes, test hosts and third-party services, which it installs (uses sudo)
+	@dev/setup.sh test-integration
+	@dev/test.sh integration $(TEST_ARGS)
+
+test-all: ## run both, and the slow tests: more seeds, an upgrade, large third-party services, workloads, disguised attacks and two kernels
 	@dev/setup.sh test-all
 	tests/support/upgrade/build.sh
 	@TIERCEL_SIMULATION_SEEDS=16 dev/test.sh all $(TEST_ARGS)
@@ -146,7 +151,7 @@ test-release: ## publish the `make release` artifacts to a local registry and ve
 test-crashes: ## test panic containment with the release profile, in target/planted
 	@dev/setup.sh test
 	$(CARGO) build --release --locked --target-dir target/planted $(BINARIES) -p tiercel-panic --features planted
-	TIERCEL_BIN_DIR=$(CURDIR)/target/planted/release dev/test.sh default crashes::
+	TIERCEL_BIN_DIR=$(CURDIR)/target/planted/release dev/test.sh integration crashes::
 
 test-kernels: ## test the agent on Debian kernels in QEMU; see dev/kernels/test.sh for KERNELS, SCENARIOS and other options (uses sudo)
 	@dev/setup.sh kernels
@@ -156,7 +161,7 @@ test-cost: ## count the instructions that the agent adds to syscalls in QEMU, an
 	@$(MAKE) --no-print-directory test-kernels SCENARIOS=cost KERNELS="$(or $(KERNELS),6.12 newest)"
 
 test-falco-chart: ## test every value in Falco's Helm charts, and run the attack tests with Falco's DaemonSet mounts (as root)
-	@dev/setup.sh test
+	@dev/setup.sh test-integration
 	$(CARGO) build --locked -p tiercelctl
 	PATH="$$PATH:.tools/kubernetes/bin" .tools/bin/python tests/operations/helm/leaves.py target/debug/tiercelctl .compat-data/charts/*/values.yaml
 	@dev/kubernetes/test-agent.sh falco-pod-agent.sh
@@ -189,7 +194,7 @@ test-disguises: ## check that attacks still notify when they pose as trusted pro
 ##@ Find bugs
 
 chaos: ## inject faults into a real cluster (SEED=1, SEEDS=20); fails on a lost alert or a duplicate notification
-	@dev/setup.sh test
+	@dev/setup.sh test-integration
 	$(CARGO) build --locked -p tiercel-aggregator -p tiercel-certs -p tiercel-loadtest
 	target/debug/tiercel-loadtest chaos --seed $(SEED) --seeds $(SEEDS)
 

@@ -1,12 +1,12 @@
 #!/usr/bin/env bash
 # Installs the missing dependencies for a task. The need_* functions build a plan, which is printed
-# before anything is installed. The script never prompts, although sudo may.
+# before anything is installed. In a terminal, the script asks before it upgrades a package.
 #
 # New services stay disabled, existing ones are not restarted, no package is removed, and the
 # default Rust toolchain doesn't change. Tools that the distribution doesn't package go in .tools.
 #
-#   setup.sh build|cross|test|test-all|lab|ansible|detection|noise|docs|packages|release|
-#            test-packages|cluster|publish|kernels|fuzz|check|bench|bench-sensor
+#   setup.sh build|cross|test|test-integration|test-all|lab|ansible|detection|noise|docs|packages|
+#            release|test-packages|cluster|publish|kernels|fuzz|check|bench|bench-sensor
 set -euo pipefail
 
 readonly task=${1:-build}
@@ -42,7 +42,12 @@ first_command() {
   return 1
 }
 
-descriptions=() steps=()
+confirm() { # confirm QUESTION
+  local answer
+  read -r -p "setup: $1 [y/N] " answer && [[ $answer == [yY]* ]] || fail "nothing was installed"
+}
+
+descriptions=() steps=() upgraded=
 plan() { # plan DESCRIPTION COMMAND...
   descriptions+=("$1")
   steps+=("$(printf '%q ' "${@:2}")")
@@ -52,11 +57,12 @@ run_plan() {
   [ ${#steps[@]} -gt 0 ] || return 0
   say "the following will be installed:"
   printf '  - %s\n' "${descriptions[@]}" | fold --spaces --width=110 | sed '/^  - /!s/^/    /'
+  [ -z "$upgraded" ] || [ ! -t 0 ] || confirm "upgrade $(wc -w <<<"$upgraded") installed packages?"
 
   mkdir -p "$tools"/{bin,path}
   local step
   for step in "${!steps[@]}"; do
-    say "installing ${descriptions[step]%%:*}"
+    say "[$((step + 1))/${#steps[@]}] installing ${descriptions[step]%%:*}"
     eval "${steps[step]}"
   done
 }
@@ -92,6 +98,9 @@ need_chromium() { # need_chromium PACKAGE
 # See dev/kernels/test.sh for KERNELS and SCENARIOS.
 boots_arm64() { [[ ${KERNELS:-arm64} == *arm64* ]]; }
 runs_rust_tests_on_arm64() { [[ ${KERNELS:-} == *arm64* && ${SCENARIOS:-} == *rust-tests* ]]; }
+
+runs_tests() { [[ $task =~ ^(test|test-integration|test-all)$ ]]; }
+runs_integration_tests() { [[ $task =~ ^(test-integration|test-all)$ ]]; }
 
 need_packages() {
   [ -e /etc/ssl/certs/ca-certificates.crt ] || missing+=(ca-certificates)
@@ -142,7 +151,7 @@ need_packages() {
     need openssl openssl
     need systemd-nspawn systemd-container
   fi
-  if [[ $task =~ ^(lab|ansible|detection|noise|test|test-all)$ ]]; then
+  if [[ $task =~ ^(lab|ansible|detection|noise|test-integration|test-all)$ ]]; then
     need mmdebstrap mmdebstrap
     need ssh openssh-client
   fi
@@ -203,7 +212,15 @@ need_packages() {
     need influxd influxdb
     need rabbitmq-server rabbitmq-server
   fi
-  if [ "$task" = test ] || [ "$task" = test-all ]; then
+  # Keep this list to a browser and small command-line tools. Services go in the next one.
+  if runs_tests; then
+    need ip iproute2
+    need openssl openssl
+    need pgrep procps
+    need python3 python3
+    first_command chromium-headless-shell chromium-browser google-chrome >/dev/null || need_chromium CHROMIUM
+  fi
+  if runs_integration_tests; then
     need runc runc
     need_podman
     need containerd containerd
@@ -219,15 +236,12 @@ need_packages() {
     need nc netcat-openbsd
     need socat socat
     need ncat ncat
-    need ip iproute2
     need nft nftables
     [ -n "$(find /usr/lib -path '*/faketime/libfaketime.so.1' -print -quit)" ] || missing+=(libfaketime)
-    need openssl openssl
     need promtool prometheus
     need prometheus-alertmanager prometheus-alertmanager
     need redis-server redis-server
     need_postgresql
-    need python3 python3
     /usr/bin/python3 -c 'import yaml' 2>/dev/null || missing+=(python3-yaml)
     need aiosmtpd python3-aiosmtpd
     need rsyslogd rsyslog
@@ -235,14 +249,10 @@ need_packages() {
     python3 -c 'import ensurepip' 2>/dev/null || missing+=(python3-venv)
     # The OTLP collector links against libpython.
     [[ $(ldconfig -p) == *"$(libpython).so"* ]] || missing+=(LIBPYTHON)
-    need unshare util-linux
-    need find findutils
-    need pgrep procps
     need nats-server nats-server
     need mosquitto mosquitto
     need pip3 python3-pip
     need fusermount fuse3
-    first_command chromium-headless-shell chromium-browser google-chrome >/dev/null || need_chromium CHROMIUM
   fi
   if [ "$task" = check ]; then
     need git git
@@ -316,7 +326,7 @@ plan_packages() {
   done
   [ ${#packages[@]} -gt 0 ] || return 0
 
-  local changes new upgraded
+  local changes new
   changes=$(apt-get install --simulate "${apt_options[@]}" "${packages[@]}") ||
     fail "$changes"$'\n'"the required packages conflict with this system; use a virtual machine"
   new=$(awk '$1 == "Inst" && $3 !~ /^\[/ { print $2 }' <<<"$changes" | sort | xargs)
@@ -684,13 +694,18 @@ case $task in
     need_python_tools
     need_large_servers
     ;;
-  test | test-all)
+  test)
+    need_nextest
+    need_web_packages
+    need_compat_data
+    ;;
+  test-integration | test-all)
     need_nextest
     need_python_tools
     need_conda_packages small-servers ntfy=2 mailpit=1
-    [ "$task" = test ] || need_large_servers
+    [ "$task" != test-all ] || need_large_servers
     need_images detection-quick
-    [ "$task" = test ] || need_images lab
+    [ "$task" != test-all ] || need_images lab
     command -v helm >/dev/null || need_conda_packages kubernetes kubernetes-helm
     # Debian's package would start a server that listens on all addresses.
     need_conda_packages openssh openssh=10
@@ -708,8 +723,8 @@ case $task in
     need_ruff
     need_web_packages
     ;;
-  *) fail "unknown task '$task': expected build, cross, test, test-all, lab, ansible, detection, noise, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
+  *) fail "unknown task '$task': expected build, cross, test, test-integration, test-all, lab, ansible, detection, noise, docs, packages, release, publish, test-packages, cluster, kernels, fuzz, check, bench or bench-sensor" ;;
 esac
 
 run_plan
-if [ "$task" = test ] || [ "$task" = test-all ]; then copy_confined_servers; fi
+if runs_integration_tests; then copy_confined_servers; fi

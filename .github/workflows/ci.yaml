@@ -1,5 +1,6 @@
-# Runs `make test` on every change. Nightly builds run the slow tests, the kernel tests and the fuzzers. A vVERSION tag
-# builds, tests and publishes a release, and a manual run does the same without publishing. See docs/tasks/releases.md.
+# Runs `make test test-integration` on every change. Nightly builds run the slow tests, the kernel tests and the fuzzers.
+# A vVERSION tag builds, tests and publishes a release, and a manual run does the same without publishing. See
+# docs/tasks/releases.md.
 name: CI
 
 on:
@@ -48,6 +49,8 @@ jobs:
         run: make baseline && git diff --exit-code dev/baseline
       # GitHub sets CI, which makes tests fail when a prerequisite is missing.
       - run: make "$TESTS"
+      - if: env.TESTS == 'test'
+        run: make test-integration
       - if: env.TESTS == 'test-all'
         run: make mutants
       - name: Upload test timings
@@ -159,7 +162,7 @@ jobs:
       - if: matrix.suite == 'chart'
         run: |
           # This suite also runs Rust tests against the agent's image.
-          dev/setup.sh test
+          dev/setup.sh test-integration
           dev/setup.sh publish
           make build
           dev/as-root.sh make test-cluster

@@ -311,7 +311,7 @@ fn benign_workloads_trigger_no_alerts() {
     let repository = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let recipe = repository.join(".tools/images/detection-quick.recipe");
     if !recipe.exists() {
-        let reason = "the test-host image is missing; run `dev/setup.sh test`";
+        let reason = "the test-host image is missing; run `make setup`";
         return skip("benign_workloads_trigger_no_alerts", reason);
     }
 
