@@ -63,6 +63,13 @@ WORKER_JOBS = {
     ),
 }
 
+# Each script and the rule that must report it.
+STARTUP_ATTACKS = {
+    "timeout 1 bash <>/dev/udp/127.0.0.1/9": "Shell attached to a network connection",
+    "echo x >/srv/release_agent": "Kernel helper file written from a container",
+}
+HOST_MOUNT_ATTACK = ("echo >/host/etc/cron.d/job", "Node persistence changed from a container")
+
 TARGET_FIELDS = ["fs.path.written", "fs.path.removed", "fd.name", "evt.arg.dir"]
 PROCESS_FIELDS = ["proc.name", "proc.args", "proc.download.name"]
 FIELDS = ["evt.rawtime", "evt.type", "evt.failed", "fd.typechar", *PROCESS_FIELDS, *TARGET_FIELDS]
@@ -517,6 +524,32 @@ def find_silent_worker_jobs(host):
     ]
 
 
+def find_silent_startup_attacks(host):
+    """Runs STARTUP_ATTACKS in image builds and entrypoints, which may install software."""
+    limits = "--network none --ulimit nofile=1024:1024 --ulimit nproc=1000:1000"
+    host.write("/srv/image/Containerfile", "FROM scratch\nRUN /bin/bash /srv/attack")
+    mounts = " ".join(f"-v /mnt/{name}:/{name}:O" for name in ["bin", "lib", "lib64", "usr"])
+    launchers = {
+        "image build": f"podman build --no-cache {limits} {mounts} -v /srv:/srv /srv/image",
+        "entrypoint": f"podman run {CONTAINER_OPTIONS} bash /srv/attack",
+    }
+    cases = [(*place, *attack) for place in launchers.items() for attack in STARTUP_ATTACKS.items()]
+    with_host_etc = launchers["entrypoint"].replace(" -v ", " -v /etc:/host/etc -v ")
+    cases.append(("entrypoint", with_host_etc, *HOST_MOUNT_ATTACK))
+
+    # The agent gets a container's mounts from this socket.
+    host.must_run("systemctl start podman.socket")
+    silent = []
+    for place, launcher, script, rule in cases:
+        host.write("/srv/attack", f"{script}; true")
+        host.must_run("rm -f /run/agent-0/alerts")
+        host.start_agents([RuleSet("built-in", True, [], fields=FIELDS, config=AGENT_CONFIG)])
+        host.must_run(launcher)
+        if rule not in {alert["rule"] for alert in host.stop_agents()["built-in"]}:
+            silent.append(f"{place}: {script}")
+    return silent
+
+
 def print_rates(runs):
     """Prints each disguise's results, and returns the mean rate of notifying runs."""
     verdicts = defaultdict(Counter)
@@ -584,14 +617,16 @@ def main():
         execute(host, runs, controls)
         silent = [run for run in runs if run.verdict() == "silent"]
         exempted = find_exempted(host, silent, controls)
-        silent_jobs = find_silent_worker_jobs(host)
+        silent_jobs = find_silent_worker_jobs(host) + find_silent_startup_attacks(host)
 
     rate = print_rates(runs)
     forbidden = [run for run in exempted if run.attacker != ROOT]
     print_runs("Exempted without root on the host", forbidden)
     print_runs("Exempted with root on the host", [run for run in exempted if run.attacker == ROOT])
     print_runs("Silent without an exemption", [run for run in silent if run not in exempted])
-    print(f"\nSilent in a queue worker: {len(silent_jobs)} jobs", *silent_jobs, sep="\n    ")
+    print(
+        f"\nSilent in a worker, build or entrypoint: {len(silent_jobs)}", *silent_jobs, sep="\n    "
+    )
     if options.verbose:
         print_runs("No effect", [run for run in runs if run.verdict() == "no effect"])
 

@@ -104,3 +104,38 @@ fn silence_suppresses_pending_and_new_notifications() {
         assert_eq!(second_result, Err(UserActionError::Expired));
     });
 }
+
+#[test]
+fn silence_outlives_the_leader_that_stored_it() {
+    run(async {
+        let mut harness = Harness::new(3);
+        let receiver = Receiver::new([]);
+        for id in harness.ids() {
+            harness.start_with(id, receiver.receivers()).await;
+        }
+        let leader = harness.settle().await;
+        let action = UserAction::SetSilence(silence(&harness, leader, "rule = noise"));
+        let cluster = &harness.member(leader).cluster;
+        cluster
+            .apply_user_action(ada(), action)
+            .await
+            .unwrap()
+            .unwrap();
+
+        harness.kill(leader);
+        let new_leader = harness.leader().await;
+        let mut agent = Agent::connect(&harness, new_leader, "web-1").await.unwrap();
+        assert_eq!(
+            agent.send(1, &["noise", "shell"]).await,
+            BatchResponse::Ack(2)
+        );
+
+        let counters = || harness.member(new_leader).cluster.counters();
+        wait_until("the other alert", || {
+            (counters().delivered == 1).then_some(())
+        })
+        .await;
+        assert_eq!((counters().silenced, counters().notifications), (1, 1));
+        assert_eq!(receiver.received()[0].content.rule(), "shell");
+    });
+}

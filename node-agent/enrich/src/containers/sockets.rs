@@ -112,8 +112,12 @@ impl RuntimeSockets {
     /// Returns the sockets that exist, with paths that the agent can open. Rootless Podman sockets
     /// are last so that a user can't supply metadata for a system runtime's containers.
     pub(crate) fn existing(&self) -> Vec<Socket> {
+        self.existing_with_users_in(Path::new(RUN_USER_DIR))
+    }
+
+    fn existing_with_users_in(&self, directory: &Path) -> Vec<Socket> {
         let rootless = if self.podman_rootless {
-            rootless_sockets(Path::new(RUN_USER_DIR))
+            rootless_sockets(directory)
         } else {
             Vec::new()
         };
@@ -187,5 +191,41 @@ mod tests {
         assert_eq!(sockets_for("containerd"), ["docker", "cri"]);
         assert_eq!(sockets_for("podman"), ["podman"]);
         assert_eq!(sockets_for("lxc"), [""; 0]);
+    }
+
+    #[test]
+    fn users_socket_is_asked_last_and_only_about_podman_containers() {
+        let directory = tempfile::tempdir().unwrap();
+        let users = directory.path().canonicalize().unwrap();
+        let [system, forged, linked] = ["system", "1000", "1001"].map(|name| {
+            fs::create_dir_all(users.join(name).join("podman")).unwrap();
+            users.join(name).join("podman/podman.sock")
+        });
+        let system = system.with_file_name("root.sock");
+        fs::write(&system, "").unwrap();
+        fs::write(&forged, "").unwrap();
+        std::os::unix::fs::symlink(&system, linked).unwrap();
+
+        let configured = RuntimeSockets {
+            docker: vec![system.clone()],
+            podman: vec![system.clone()],
+            podman_rootless: true,
+            cri: vec![system.clone()],
+        };
+        let asked_about = |engine| {
+            let sockets = configured.existing_with_users_in(&users).into_iter();
+            let asked = sockets.filter(|socket| socket.engine.may_serve(engine));
+            Vec::from_iter(asked.map(|socket| socket.path))
+        };
+        assert_eq!(
+            asked_about("podman"),
+            [host_path(&system), host_path(&forged)]
+        );
+        for engine in ["docker", "containerd", "cri-o"] {
+            assert!(
+                !asked_about(engine).contains(&host_path(&forged)),
+                "{engine}"
+            );
+        }
     }
 }

@@ -10,3 +10,4 @@ mod network;
 pub(crate) mod parameters;
 mod path_change;
 mod paths;
+mod traced;
