@@ -134,6 +134,7 @@ test-packages: ## test the `make packages` artifacts with the tutorials and task
 	@dev/setup.sh test-packages
 	@dev/setup.sh lab
 	@dev/packages/test-tutorials.sh
+	tests/support/upgrade/build.sh
 	@dev/packages/test-tasks.sh
 	@dev/packages/test.sh
 	@dev/packages/test-debian-11.sh

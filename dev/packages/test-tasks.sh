@@ -31,6 +31,10 @@ restart_agent() { page=tasks/configuration run_docs "$1" 'restart tiercel-agent'
 restart_member() { page=tasks/configuration run_docs "$1" 'restart tiercel-aggregator'; }
 has_alert() { ctl alerts list --output json "$@" | grep .; } # has_alert FILTER...
 
+agents_run() { # agents_run VERSION
+  ctl agents list --output json | jq --exit-status --slurp --arg version "$1" 'map(.version) | unique == [$version]'
+}
+
 list_alerts() {
   ctl alerts list --output json --limit 1000 |
     jq --raw-output '"\(.id) \(.rule) on \(.hostname): \(.output | tojson)"' | sort
@@ -250,15 +254,39 @@ back_up() {
 }
 
 # Reinstalls the same release. tests/delivery/upgrade.rs covers releases with different formats.
+# Repacks the packages with the binaries of the simulated next release, which also changes the stored
+# formats. See tests/support/upgrade/build.sh.
+build_next_packages() {
+  local name tree
+  next_version=$(target/debug/tiercel-agent-next --version | grep -om 1 '[0-9]*\.[0-9]*\.[0-9]*')
+  mkdir "$lab/next"
+  for name in tiercel-agent tiercel-aggregator tiercelctl; do
+    tree=$lab/next/$name
+    dpkg-deb --raw-extract "$packages/${name}_"*.deb "$tree"
+    [ $name = tiercelctl ] || strip -o "$tree/usr/bin/$name" "target/debug/$name-next"
+    sed -i "s/^Version: .*/Version: $next_version/" "$tree/DEBIAN/control"
+    rm -f "$tree/DEBIAN/md5sums"
+    dpkg-deb -Znone --build "$tree" "$lab/next" >/dev/null
+  done
+}
+
+copy_next_packages() { # copy_next_packages MACHINE
+  rm "$lab/hosts/$1/root/root/"tiercel*.deb
+  cp "$lab"/next/*.deb "$lab/hosts/$1/root/root/"
+}
+
 upgrade() {
   local machine tag=test-packages
   page=tasks/upgrading
   step 'upgrade the aggregators and the agents'
+  build_next_packages
+  for machine in "${machines[@]}"; do copy_next_packages "$machine"; done
   for machine in "${members[@]}"; do run_docs "$machine" 'install tiercel-aggregator'; done
   run_docs aggregator-1 'silence add'
   for machine in web-{1,2} aggregator-{1,2}; do run_docs "$machine" 'install tiercel-agent'; done
   run_docs aggregator-1 'agents list'
   run_docs aggregator-1 finalize-upgrade
+  eventually agents_run "$next_version"
   check_cluster 'Tiercel internal: agent files modified on .*/usr/bin/tiercel-agent' "$restarted_after_tutorial"
   has_alert --rule '*agent files modified' --text /usr/bin/tiercel-agent |
     jq --exit-status --slurp 'all(.incident == null)' || fail 'the silence did not cover the upgrade'
@@ -277,6 +305,7 @@ replace_member() {
   page=tasks/cluster
   step 'replace and uninstall the first member'
   add_machine aggregator-4 lab 10.77.0.24
+  copy_next_packages aggregator-4
   test_hosts boot aggregator-4
   page=tutorials/hosts run_docs aggregator-4 'apt install ./tiercel-aggregator' >/dev/null
   run_docs aggregator-2 'add aggregator-4.example.org'
@@ -297,6 +326,28 @@ replace_member() {
   check_cluster 'Tiercel internal: cluster keys handed over .*aggregator-4' "$restarted_after_tutorial"
 }
 
+restore() {
+  local machine incident incidents before='head -n 1 /etc/shadow' after='tail -c 1 /etc/shadow'
+  page=tasks/backup
+  step 'lose every member, and restore an encrypted backup'
+  as_intruder web-1 "$before >/dev/null"
+  eventually is_in_chat "$before"
+  incidents=$(ctl incidents list --status open --output json | jq --raw-output .id)
+  as_root services 'tiercelctl cluster backup last.backup'
+  for machine in "${members[@]}"; do page=tasks/install run_docs "$machine" 'purge tiercel-aggregator' <<<y >/dev/null; done
+
+  page=tutorials/hosts run_docs $ctl_host 'apt install ./tiercel-aggregator' >/dev/null
+  as_root $ctl_host 'cat >NAME.backup' <"$lab/hosts/services/root/root/last.backup"
+  run_docs $ctl_host 'restore --resume NAME' 's/^ssh \S* //; s/ <backup.key//' <"$lab/hosts/services/root/root/backup.key"
+
+  # The incidents, the receiver's secret and the agents' certificates must all still work.
+  for incident in ${incidents:?}; do ctl incidents show "$incident" >/dev/null; done
+  eventually are_agents_healthy $agent_count
+  resolve_incidents
+  as_intruder web-1 "$after >/dev/null"
+  eventually is_in_chat "$after"
+}
+
 ctl_host=aggregator-1 follow_tutorials
 list_alerts >"$lab/checked-alerts"
 create_services
@@ -313,4 +364,5 @@ back_up
 upgrade
 remove_host
 replace_member
+restore
 step passed
