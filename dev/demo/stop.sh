@@ -5,3 +5,4 @@ source "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
 
 stop_own_processes
 [ ! -e "$live" ] || run_live stop || fail "the agent is still running as root; try again"
+echo "The demo has stopped, and its files are removed. The build remains in target."
