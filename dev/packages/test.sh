@@ -55,10 +55,11 @@ inside tiercel-agent join --server aggregator-1.example.org:2802 --token "$token
 expect_failure 'another cluster' inside tiercel-agent join --server aggregator-1.example.org:2802 \
   --token "${token%%:*}:b3RoZXI="
 expect inside sh -c 'tiercelctl agents list | grep -q connected'
-# The agent's exposure score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, 0.1 for
-# sched_setaffinity, and 0.2 for omitting RestrictSUIDSGID. Enabling that setting would block openat2.
-inside systemd-analyze security --threshold=35 tiercel-agent | tail -n 1 ||
-  fail 'the agent exposure score exceeds 3.5'
+# The agent's exposure score includes 0.2 for CAP_NET_ADMIN, which it drops after startup, 0.3 for
+# CAP_SETUID and CAP_SETGID, which only its helpers keep, 0.1 for sched_setaffinity, and 0.2 for
+# omitting RestrictSUIDSGID. Enabling that setting would block openat2.
+inside systemd-analyze security --threshold=38 tiercel-agent | tail -n 1 ||
+  fail 'the agent exposure score exceeds 3.8'
 inside systemd-analyze security --threshold=20 tiercel-aggregator | tail -n 1 ||
   fail 'the aggregator exposure score exceeds 2.0'
 
