@@ -7,7 +7,13 @@ cd "$(dirname "$0")/../.."
 export TIERCEL_LAB_DIR=$PWD/target/tutorials
 source dev/packages/tutorials.sh
 
-has_stopped() { ctl alerts list --output json | grep -F "Agent $1 stopped at"; }
+has_stopped() { ctl agents list | grep -E "^$1 +stopped"; }
+
+count_power_offs() { # count_power_offs AGENT
+  local machine
+  for machine in "${aggregators[@]}"; do on "$machine" journalctl --boot --unit tiercel-aggregator; done |
+    grep -c "agent=\"$1\" cause=PowerOff"
+}
 
 follow_tutorials
 
@@ -23,8 +29,8 @@ check_quiet
 
 step 'an agent reports that its host is powering off'
 test_hosts shutdown web-2
-# A stop without that explanation raises a different alert, and only after five minutes.
 eventually has_stopped web-2
+[ "$(count_power_offs web-2)" = 1 ] || fail 'the agent did not say why it stopped'
 test_hosts boot web-2
 
 step 'notifications continue while the first member is down'
