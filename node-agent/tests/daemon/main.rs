@@ -196,6 +196,7 @@ impl Agent {
         let Ok(mut stream) = TcpStream::connect(("127.0.0.1", self.port)) else {
             return response;
         };
+        stream.set_read_timeout(Some(timeout())).unwrap();
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         if stream.write_all(request.as_bytes()).is_ok()

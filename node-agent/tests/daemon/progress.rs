@@ -39,6 +39,25 @@ fn ptrace(request: libc::c_uint, thread: i32) {
     assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
 }
 
+/// Stops a thread if it is in a system call, as a hung thread would be. Elsewhere, it might hold a
+/// short-lived lock that `/readyz` needs too.
+fn stop_in_system_call(thread: i32) -> bool {
+    ptrace(libc::PTRACE_SEIZE, thread);
+    ptrace(libc::PTRACE_INTERRUPT, thread);
+    waitpid(
+        nix::unistd::Pid::from_raw(thread),
+        Some(WaitPidFlag::__WALL),
+    )
+    .unwrap();
+
+    let system_call = fs::read_to_string(format!("/proc/{thread}/syscall")).unwrap();
+    let is_in_system_call = !system_call.starts_with("-1");
+    if !is_in_system_call {
+        ptrace(libc::PTRACE_DETACH, thread);
+    }
+    is_in_system_call
+}
+
 #[test]
 fn agent_is_not_ready_while_an_actor_hangs() {
     if !can_capture() {
@@ -77,13 +96,7 @@ fn agent_is_not_ready_while_an_actor_hangs() {
         let thread = thread
             .unwrap_or_else(|| panic!("thread `{name}` not found"))
             .tid;
-        ptrace(libc::PTRACE_SEIZE, thread);
-        ptrace(libc::PTRACE_INTERRUPT, thread);
-        waitpid(
-            nix::unistd::Pid::from_raw(thread),
-            Some(WaitPidFlag::__WALL),
-        )
-        .unwrap();
+        agent.wait("the thread is stopped", || stop_in_system_call(thread));
         // Defer any panic until after detaching, because cleanup can't reap the killed agent while
         // one of its threads is being traced.
         let result = std::panic::catch_unwind(|| {
