@@ -7,7 +7,10 @@ cd "$(dirname "$0")/../.."
 export TIERCEL_LAB_DIR=$PWD/target/tutorials
 source dev/packages/tutorials.sh
 
-has_stopped() { ctl agents list | grep -E "^$1 +stopped"; }
+has_stopped() { # has_stopped AGENT
+  ctl agents list --output json |
+    jq --exit-status --slurp --arg name "$1" 'any(.name == $name and .state == "stopped")'
+}
 
 count_power_offs() { # count_power_offs AGENT
   local machine
