@@ -200,8 +200,10 @@ impl Agent {
         let request =
             format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n");
         if stream.write_all(request.as_bytes()).is_ok()
-            && stream.read_to_string(&mut response).is_err()
+            && let Err(error) = stream.read_to_string(&mut response)
         {
+            let has_timed_out = error.kind() == std::io::ErrorKind::WouldBlock;
+            assert!(!has_timed_out, "the agent didn't answer GET {path}");
             response.clear();
         }
         response
