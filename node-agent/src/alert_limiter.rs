@@ -3,7 +3,7 @@
 
 use std::collections::VecDeque;
 
-use tiercel_alert::{Alert, Timestamp};
+use tiercel_alert::Timestamp;
 use tiercel_detection::OutputContext;
 
 /// Maximum number of open windows. At the limit, the oldest is closed early.
@@ -11,6 +11,8 @@ const WINDOWS_MAX: usize = 256;
 
 /// An action that may be meant to disable or evade the agent.
 pub(crate) trait Attempt {
+    type Alert;
+
     /// How long similar attempts are coalesced.
     const WINDOW_NS: u64;
 
@@ -20,7 +22,7 @@ pub(crate) trait Attempt {
 
     /// Builds the alert. If `repeats` is nonzero, the alert summarizes that many similar attempts,
     /// ending with this one.
-    fn to_alert(&self, repeats: u64, context: &OutputContext) -> Alert;
+    fn to_alert(&self, repeats: u64, context: &OutputContext) -> Self::Alert;
 }
 
 /// A series of similar attempts.
@@ -33,7 +35,7 @@ struct Window<T> {
 
 impl<T: Attempt> Window<T> {
     /// Returns the summary alert, or `None` if there were no repeats.
-    fn into_summary(self, context: &OutputContext) -> Option<Alert> {
+    fn into_summary(self, context: &OutputContext) -> Option<T::Alert> {
         (self.repeats > 0).then(|| self.latest.to_alert(self.repeats, context))
     }
 }
@@ -54,7 +56,7 @@ impl<T> Default for AlertLimiter<T> {
 
 impl<T: Attempt> AlertLimiter<T> {
     /// Records an attempt and returns any alerts that are due.
-    pub(crate) fn add(&mut self, attempt: T, context: &OutputContext) -> Vec<Alert> {
+    pub(crate) fn add(&mut self, attempt: T, context: &OutputContext) -> Vec<T::Alert> {
         let mut alerts = self.expire(attempt.time(), context);
 
         let similar = self
@@ -89,7 +91,7 @@ impl<T: Attempt> AlertLimiter<T> {
     }
 
     /// Closes expired windows and returns their alerts.
-    pub(crate) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<Alert> {
+    pub(crate) fn expire(&mut self, now: Timestamp, context: &OutputContext) -> Vec<T::Alert> {
         let is_expired =
             |window: &mut Window<T>| now.0.saturating_sub(window.opened_at.0) >= T::WINDOW_NS;
         let expired = std::iter::from_fn(|| self.windows.pop_front_if(is_expired));
@@ -99,7 +101,7 @@ impl<T: Attempt> AlertLimiter<T> {
     }
 
     /// Closes all windows and returns their alerts.
-    pub(crate) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
+    pub(crate) fn finish(&mut self, context: &OutputContext) -> Vec<T::Alert> {
         self.windows
             .drain(..)
             .filter_map(|window| window.into_summary(context))

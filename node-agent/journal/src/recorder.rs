@@ -264,6 +264,11 @@ impl Recorder {
         self.queue.flush_temporary_files();
     }
 
+    /// Records that a process existed, and its ancestry.
+    pub fn record_process(&self, process: &Arc<Process>, time: Timestamp) {
+        self.push(time, process, Action::Fork);
+    }
+
     /// Records a process's ancestry, which would otherwise be lost.
     pub fn record_fork(&mut self, process: &Arc<Process>, time: Timestamp) {
         // A tracer recognizes a fork loop from a sample of its processes.
@@ -272,7 +277,7 @@ impl Recorder {
         if process.fork_chain.len() < LINEAGE_DEPTH_MAX
             || insert_key(&mut self.recent, self.seed, sample)
         {
-            self.push(time, process, Action::Fork);
+            self.record_process(process, time);
         }
     }
 

@@ -2,11 +2,13 @@
 
 use tiercel_agent_capture::kernel_event::KernelEventData;
 use tiercel_agent_host::internal_alert::{self, number, text};
+use tiercel_agent_journal::Recorder;
 use tiercel_alert::{Alert, InternalRule, Priority, Text, Timestamp};
 use tiercel_detection::OutputContext;
 use tiercel_detection::engine::add_context;
 use tiercel_detection::event::{Event, LINEAGE_DEPTH_MAX, cgroup, path};
 
+use super::pending_hashes::RaisedAlert;
 use crate::alert_limiter::{AlertLimiter, Attempt};
 
 /// An owner's additional users and programs share one window, so that it can't use up the others'.
@@ -20,7 +22,7 @@ const WINDOWS_PER_LIMIT_MAX: usize = 24;
 #[derive(Debug, Default)]
 pub(super) struct LimitReporter {
     limiter: AlertLimiter<LimitReached>,
-    alerts: Vec<Alert>,
+    alerts: Vec<RaisedAlert>,
     latest_event_time: Timestamp,
     processes_evicted: u64,
     downloads_evicted: u64,
@@ -66,15 +68,31 @@ impl LimitReporter {
     }
 
     /// Returns the alerts that are due.
-    pub(super) fn take_alerts(&mut self, context: &OutputContext) -> Vec<Alert> {
-        let mut alerts = std::mem::take(&mut self.alerts);
-        alerts.extend(self.limiter.expire(self.latest_event_time, context));
-        alerts
+    pub(super) fn take_alerts(
+        &mut self,
+        journal: Option<&Recorder>,
+        context: &OutputContext,
+    ) -> Vec<Alert> {
+        self.alerts
+            .extend(self.limiter.expire(self.latest_event_time, context));
+
+        // An incident looks up each alert's process in the journal, which only samples fork loops.
+        if let Some(journal) = journal {
+            for raised in &self.alerts {
+                journal.record_process(&raised.process, self.latest_event_time);
+            }
+        }
+        self.alerts.drain(..).map(|raised| raised.alert).collect()
     }
 
-    /// Returns the summaries that aren't due yet.
-    pub(super) fn finish(&mut self, context: &OutputContext) -> Vec<Alert> {
-        self.limiter.finish(context)
+    /// Returns the remaining alerts, including the summaries that aren't due yet.
+    pub(super) fn finish(
+        &mut self,
+        journal: Option<&Recorder>,
+        context: &OutputContext,
+    ) -> Vec<Alert> {
+        self.alerts.extend(self.limiter.finish(context));
+        self.take_alerts(journal, context)
     }
 
     #[cold]
@@ -236,6 +254,8 @@ struct LimitReached {
 }
 
 impl Attempt for LimitReached {
+    type Alert = RaisedAlert;
+
     const WINDOW_NS: u64 = 600_000_000_000;
 
     fn time(&self) -> Timestamp {
@@ -246,7 +266,7 @@ impl Attempt for LimitReached {
         self.key == other.key
     }
 
-    fn to_alert(&self, repeats: u64, context: &OutputContext) -> Alert {
+    fn to_alert(&self, repeats: u64, context: &OutputContext) -> RaisedAlert {
         let Self { key, event } = self;
         let process = &event.process;
         let (limit, problem) = key.limit.name_and_problem();
@@ -283,7 +303,7 @@ impl Attempt for LimitReached {
         } else {
             add_context(&mut alert, event, context);
         }
-        alert
+        RaisedAlert::new(alert, event)
     }
 }
 
@@ -332,7 +352,7 @@ mod tests {
         let mut reporter = LimitReporter::default();
         let mut alerts = |limit, cgroup: &str, uid, program: &str| {
             reporter.report(limit, &exec(cgroup, uid, program), &context);
-            reporter.take_alerts(&context).len()
+            reporter.take_alerts(None, &context).len()
         };
 
         let programs = ["gcc", "gcc", "curl"];
@@ -350,7 +370,7 @@ mod tests {
         assert_eq!(units.sum::<usize>(), 25);
         assert_eq!(alerts(Limit::Cgroup, "/web.service", 0, "sh"), 1);
 
-        let summaries = reporter.finish(&context);
+        let summaries = reporter.finish(None, &context);
         let repeats = summaries
             .iter()
             .map(|alert| alert.field("n_evts").unwrap().to_string());
@@ -364,9 +384,9 @@ mod tests {
         let captured = KernelEventData::Exit(Exit::default());
         let counts = [0, 1, 1].map(|evicted| {
             reporter.check(&exec("/", 0, "sh"), &captured, evicted, &context);
-            reporter.take_alerts(&context).len()
+            reporter.take_alerts(None, &context).len()
         });
         assert_eq!(counts, [0, 1, 0]);
-        assert!(reporter.finish(&context).is_empty());
+        assert!(reporter.finish(None, &context).is_empty());
     }
 }

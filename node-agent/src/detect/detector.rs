@@ -312,7 +312,7 @@ impl Detector {
             self.pending_hashes.expire_all();
             alerts.extend(self.evaluate_delayed(Vec::new()));
         }
-        alerts.extend(self.limits.finish(&self.context));
+        alerts.extend(self.limits.finish(self.journal.as_ref(), &self.context));
         alerts
     }
 
@@ -457,7 +457,10 @@ impl Detector {
             }
         }
         let mut alerts = self.pending_hashes.process_alerts(raised);
-        alerts.extend(self.limits.take_alerts(&self.context));
+        alerts.extend(
+            self.limits
+                .take_alerts(self.journal.as_ref(), &self.context),
+        );
         alerts
     }
 }

@@ -32,6 +32,8 @@ impl WindowKey {
 }
 
 impl Attempt for TamperAttempt {
+    type Alert = Alert;
+
     /// A tool that lists all BPF programs opens a dozen of the agent's programs in a row.
     const WINDOW_NS: u64 = 5_000_000_000;
 

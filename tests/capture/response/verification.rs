@@ -136,6 +136,29 @@ fn fork_loop_in_a_shared_cgroup_is_killed_without_a_pid() {
     assert_eq!(setup.frozen(), [false, false]);
 }
 
+/// The journal only samples a fork loop, but the alert about its depth can name any of its processes.
+#[test]
+fn kill_is_confirmed_after_a_fork_loop_reaches_the_ancestor_limit() {
+    let Some(mut setup) = Setup::start("response-limit", json!({})) else {
+        return;
+    };
+    // The first generations linger, so that the first exit comes from far beyond the limit.
+    let lingering_loop = FORK_LOOP.replace(
+        "fork and _exit 0",
+        "$n++; if (fork) { sleep 1 if $n < 200; _exit 0 }",
+    );
+    setup.spawn("a", &format!("{LOG_IN}; /bin/true alarm; {lingering_loop}"));
+    let path = format!("/api/v1/incidents/{}", setup.fleet.wait_for_incident("web"));
+    wait_for("the limit alert", TIMEOUT, || {
+        let incident = setup.fleet.cluster.get(0, &path).ok()?.to_string();
+        incident.contains("capture limit reached").then_some(())
+    })
+    .unwrap();
+
+    setup.respond("kill", "lineage", "applied");
+    setup.assert_loop_has_stopped();
+}
+
 #[test]
 fn kill_covers_exactly_what_was_checked() {
     let Some(mut setup) = Setup::start("response-checked", json!({})) else {
