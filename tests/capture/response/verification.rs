@@ -147,6 +147,7 @@ fn kill_is_confirmed_after_a_fork_loop_reaches_the_ancestor_limit() {
         "fork and _exit 0",
         "$n++; if (fork) { sleep 1 if $n < 200; _exit 0 }",
     );
+    assert_ne!(lingering_loop, FORK_LOOP);
     setup.spawn("a", &format!("{LOG_IN}; /bin/true alarm; {lingering_loop}"));
     let path = format!("/api/v1/incidents/{}", setup.fleet.wait_for_incident("web"));
     wait_for("the limit alert", TIMEOUT, || {
