@@ -7,7 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, DnValue,
-    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, SanType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose,
+    PKCS_ECDSA_P256_SHA256, SanType,
 };
 use tiercel_tls::{Role, check_trust_domain, read_key_pair, read_private_key};
 use x509_parser::asn1_rs::Tag;
@@ -38,7 +39,7 @@ impl Ca {
     /// Creates a CA with a new ECDSA P-256 key and a self-signed certificate.
     pub fn create(trust_domain: &str, validity: Validity) -> Result<Self, CertsError> {
         let params = base_params(format!("Tiercel CA of {trust_domain}"), validity);
-        Self::self_signed(params, KeyPair::generate()?, trust_domain, validity)
+        Self::self_signed(params, generate_key()?, trust_domain, validity)
     }
 
     /// Creates the intermediate CA that aggregators use to enroll agents, and writes `agent-ca.pem`
@@ -50,7 +51,7 @@ impl Ca {
         validity: Validity,
     ) -> Result<KeyPairFiles, CertsError> {
         let trust_domain = &self.trust_domain;
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
 
         let mut params = base_params(format!("Tiercel agent CA of {trust_domain}"), validity);
 
@@ -218,6 +219,12 @@ impl Ca {
     pub fn trust_domain(&self) -> &str {
         &self.trust_domain
     }
+}
+
+/// Generates an ECDSA P-256 key. rcgen defaults to P-384, which makes every TLS handshake several
+/// times more expensive.
+pub(crate) fn generate_key() -> Result<KeyPair, rcgen::Error> {
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
 
 pub(crate) fn base_params(common_name: String, validity: Validity) -> CertificateParams {

@@ -9,7 +9,7 @@ use rcgen::{
 };
 use tiercel_tls::{ClientRole, Identity, Role, TlsFiles};
 
-use crate::ca::{Ca, base_params};
+use crate::ca::{Ca, base_params, generate_key};
 use crate::error::CertsError;
 use crate::files::{self, KeyPairFiles};
 use crate::validity::Validity;
@@ -73,7 +73,7 @@ impl Ca {
         request: &Request,
         client_role: ClientRole,
     ) -> Result<IssuedCertificate, CertsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         let certificate = self
             .params(request, client_role)?
             .signed_by(&key, &self.issuer)?;
@@ -120,7 +120,7 @@ pub struct SigningRequest {
 impl SigningRequest {
     /// Creates an ECDSA P-256 key and a signing request for it. The key never leaves this host.
     pub fn create() -> Result<Self, CertsError> {
-        let key = KeyPair::generate()?;
+        let key = generate_key()?;
         Ok(Self {
             request_pem: CertificateParams::default()
                 .serialize_request(&key)?

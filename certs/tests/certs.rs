@@ -7,6 +7,7 @@ use std::path::Path;
 use std::process::{Command, Output};
 use std::time::{Duration, SystemTime};
 
+use rcgen::{KeyPair, PKCS_ECDSA_P256_SHA256};
 use tempfile::TempDir;
 use tiercel_certs::{Ca, KeyPairFiles, Request, Validity, inspect};
 use tiercel_tls::Role;
@@ -82,6 +83,18 @@ fn keys_are_readable_by_owner_only() {
             .mode()
             & 0o777;
         assert_eq!(mode, 0o600, "{key}");
+    }
+}
+
+#[test]
+fn new_keys_use_p256() {
+    let dir = temp_dir_with_ca();
+    check(dir.path(), "issue agent web-1 --dir pki", SUCCESS, "");
+    let read = |path| fs::read_to_string(dir.path().join(path)).unwrap();
+
+    for key in ["pki/ca.key", "pki/agent-web-1.key"] {
+        let algorithm = KeyPair::from_pem(&read(key)).unwrap().algorithm();
+        assert_eq!(algorithm, &PKCS_ECDSA_P256_SHA256, "{key}");
     }
 }
 
