@@ -30,7 +30,7 @@ PRIORITIES = [
     "Emergency",
 ]
 
-# `make test` runs these workloads in the small `detection-quick` image.
+# `make test-integration` runs these workloads in the small `detection-quick` image.
 QUICK_WORKLOADS = (
     "backup build-c build-image configure keys postgresql-backup version-control web-python".split()
 )
@@ -217,7 +217,7 @@ def main():
     subset.add_argument(
         "--only", nargs="+", choices=files, metavar="NAME", help="run these workloads"
     )
-    subset.add_argument("--quick", action="store_true", help="run the subset that `make test` runs")
+    subset.add_argument("--quick", action="store_true", help="run the subset that CI runs")
     parser.add_argument(
         "--minutes", type=int, default=0, help="loop repeatable workloads for this long"
     )

@@ -1,4 +1,4 @@
-//! Runs `tiercel-loadtest chaos` with fixed seeds. `make test` runs the first test, and
+//! Runs `tiercel-loadtest chaos` with fixed seeds. `make test-integration` runs the first test, and
 //! `make test-all` runs all of them. `make chaos` runs more seeds for longer.
 //!
 //! Consecutive seeds start with different faults, so together the tests cover every fault.

@@ -5,7 +5,8 @@
 //! replaying fewer and smaller choices. Choice 0 must therefore be the simplest, and must not
 //! recurse.
 //!
-//! `make test` runs a few cases with fixed seeds. `make fuzz` runs random cases, with a dictionary.
+//! `make test-integration` runs a few cases with fixed seeds. `make fuzz` runs random cases, with a
+//! dictionary.
 
 mod language;
 mod runner;
