@@ -1,6 +1,7 @@
 //! Tests against a real RabbitMQ broker.
 
 use std::path::Path;
+use std::time::Duration;
 
 use amqprs::channel::{BasicGetArguments, Channel, QueueDeclareArguments};
 use amqprs::connection::{Connection, OpenConnectionArguments};
@@ -77,11 +78,14 @@ async fn alerts_are_confirmed_by_the_broker_with_server() {
         "{error}"
     );
 
-    // With a queue, 1,000 alerts are confirmed. The next alert fails while the broker is down.
+    // RabbitMQ can forget a durable queue if it is killed right after the queue is declared.
     channel
         .queue_declare(QueueDeclareArguments::durable_client_named("falco"))
         .await
         .unwrap();
+    tokio::time::sleep(Duration::from_secs(3)).await;
+
+    // With a queue, 1,000 alerts are confirmed. The next alert fails while the broker is down.
     store_examples(&*archive, 1..=1_000).await.unwrap();
     drop(server);
     store_examples(&*archive, [1_001]).await.unwrap_err();
