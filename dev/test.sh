@@ -8,11 +8,9 @@ cd "$(dirname "$0")/.."
 readonly profile=$1 results=target/nextest/$1 cargo=${CARGO:-cargo}
 shift
 
-# The `integration` profile runs the following two sets of tests, and `default` runs the rest.
-#
-# These tests need container runtimes, test hosts or third-party programs and services, or
-# belong to a suite that does.
-readonly needs_more_setup='
+# These tests need container runtimes, test hosts or third-party programs and services, or they take
+# a lot of CPU time. The `integration` profile runs them, and `default` runs the rest.
+readonly integration='
     test(/_with_server$/)
   | test(/^(containers|dns|hung_mount)::/) & binary_id(tiercel-agent::daemon)
   | test(/^(builtin_rules|capture_limits|known_attacks|provenance)::/) & binary_id(tiercel-tests::attacks)
@@ -27,17 +25,14 @@ readonly needs_more_setup='
   | test(msk_token_matches_botocore_signature)
   | test(nss_users_are_resolved_on_first_event)
   | test(resolves_accounts_added_or_renamed_in_container)
-  | test(responder_stops_a_container_in_a_browser)'
-# These floods, generated inputs and end-to-end scenarios need a lot of CPU time.
-readonly expensive='
-    test(/(^|::)generated_/)
+  | test(responder_stops_a_container_in_a_browser)
+  | test(/(^|::)generated_/)
   | test(/^self_protection::/) & binary_id(tiercel-tests::attacks)
   | test(/^journal::/) & binary_id(tiercel-tests::capture)
   | test(/^(exactly_once|flood|storm)::/) & binary_id(tiercel-tests::delivery)
   | test(/^web::analyst_/) & binary_id(tiercel-tests::operations)
   | test(http_receivers_handle_misbehaving_servers)
   | test(invariants_hold_for_all_seeds)'
-readonly integration="$needs_more_setup | $expensive"
 case $profile in
   default) set -- --filterset "not ($integration)" "$@" ;;
   integration) set -- --filterset "$integration" "$@" ;;

@@ -221,8 +221,7 @@ impl Ca {
     }
 }
 
-/// Generates an ECDSA P-256 key. rcgen defaults to P-384, which makes every TLS handshake several
-/// times more expensive.
+/// Generates an ECDSA P-256 key. rcgen defaults to P-384, which makes TLS handshakes slower.
 pub(crate) fn generate_key() -> Result<KeyPair, rcgen::Error> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256)
 }
