@@ -523,8 +523,9 @@ fn container_incident_excludes_commands_from_other_containers() {
 
     let processes = format!("/api/v1/incidents/{id}/assessment");
     let running = fleet.cluster.get(0, &processes).unwrap();
-    assert_eq!(column(&running["servers"], "command"), ["sleep 300"]);
-    assert_eq!(running["others"], json!([]));
+    let servers = column(&running["servers"], "command");
+    assert_eq!(servers, ["sleep 300"], "{running:#}");
+    assert_eq!(running["others"], json!([]), "{running:#}");
 
     let found = fleet.search_until("sleep 200", "found on 1 host");
     assert!(
