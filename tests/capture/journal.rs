@@ -510,7 +510,8 @@ fn container_incident_excludes_commands_from_other_containers() {
         engine.run(&[&options[..], &command[..]].concat()).unwrap();
     };
     run("blog", "/bin/seq 7; exec /bin/sleep 200");
-    run("shop", "/bin/seq 1; /bin/true alarm; exec /bin/sleep 300");
+    let script = "/bin/seq 1; /bin/true alarm; /bin/sleep 300; exit";
+    run("shop", script);
 
     let id = fleet.wait_for_incident("web");
     let details = fleet.wait_for_command(0, &id, "sleep 300");
@@ -523,9 +524,10 @@ fn container_incident_excludes_commands_from_other_containers() {
 
     let processes = format!("/api/v1/incidents/{id}/assessment");
     let running = fleet.cluster.get(0, &processes).unwrap();
-    let servers = column(&running["servers"], "command");
-    assert_eq!(servers, ["sleep 300"], "{running:#}");
-    assert_eq!(running["others"], json!([]), "{running:#}");
+    let listed = |list: &str| column(&running[list], "command");
+    let shell = format!("sh -c {script}");
+    assert_eq!(listed("servers"), [shell], "{running:#}");
+    assert_eq!(listed("others"), ["sleep 300"], "{running:#}");
 
     let found = fleet.search_until("sleep 200", "found on 1 host");
     assert!(
