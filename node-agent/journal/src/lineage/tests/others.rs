@@ -151,6 +151,18 @@ fn server_is_listed_again_if_it_alerts_or_contacts_the_attack() {
 }
 
 #[test]
+fn server_is_listed_again_if_it_becomes_another_program() {
+    let (mut host, server) = database();
+    run_alerting_command(&mut host, server);
+    host.wait(MINUTE_MILLIS);
+    host.exec(server, "implant");
+
+    let lineage = host.check(&["server: implant"], &["server: implant"]);
+    let evidence = &lineage.others[0].evidence;
+    assert!(evidence.contains("has run another program"), "{evidence}");
+}
+
+#[test]
 fn cluster_cannot_widen_a_kill_by_backdating_the_incident() {
     let (mut host, server) = database();
     host.service("other.service", "sh -c other");
