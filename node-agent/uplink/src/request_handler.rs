@@ -36,6 +36,10 @@ impl Default for SharedHandler {
 }
 
 impl SharedHandler {
+    pub(super) fn is_idle(&self) -> bool {
+        self.permits.available_permits() == CONCURRENT_REQUESTS_MAX
+    }
+
     /// Starts handling a request. The response is dropped if the stream closes first.
     pub(super) fn start(
         &self,
