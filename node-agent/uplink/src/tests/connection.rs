@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use tiercel_proto::v1::{self, agent_request, agent_response};
 use tiercel_tls::{Credentials, Role};
 use tokio::sync::mpsc;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::fake_aggregator::{Cluster, FakeAggregator, Pki, ResponseMode};
 use crate::connection::Connection;
@@ -83,5 +83,9 @@ async fn agent_does_not_move_to_another_member_during_a_request() {
     assert!(!has_offered);
 
     responses.recv().await.unwrap();
+    // The handler releases its permit only after it has sent the response.
+    while !handler.is_idle() {
+        sleep(Duration::from_millis(5)).await;
+    }
     assert!(offers_move_within(Duration::from_secs(20)).await);
 }
