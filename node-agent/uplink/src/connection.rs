@@ -174,8 +174,7 @@ impl Connection {
                     // If the queue is full, a later heartbeat will get through.
                     requests.try_send(request).unwrap_or_default();
                 },
-                // Moving to another member would lose the response to a running request.
-                Some(result) = probes.join_next() => if let Ok(Some(address)) = result && self.handler.is_idle() {
+                Some(result) = probes.join_next() => if let Ok(Some(address)) = result {
                     self.report(attempt, ConnectionEvent::ProbeSucceeded { address }).await;
                 },
                 command = self.inbox.recv() => match command {

@@ -241,7 +241,7 @@ pub fn start(config: UplinkConfig, fallback: Option<Fallback>) -> Result<UplinkH
         status: worker.status(),
         bundles: worker.bundles(),
         certificate: Certificate::new(credentials.clone(), &config),
-        handler: SharedHandler::default(),
+        handler: worker.handler(),
     };
 
     let renewal = Renewal {

@@ -23,6 +23,7 @@ use super::messages::{
 use super::metrics::{ConnectionState, NodeReport, UplinkStatus};
 use super::node_addresses::NodeAddresses;
 use super::outgoing::OutgoingAlert;
+use super::request_handler::SharedHandler;
 use super::spool::{Batch, BatchLimits, Spool, StreamId};
 use super::state_file::{RunningState, StateFile};
 use super::state_machine::{Command, Input, Jitter, StateMachine};
@@ -91,6 +92,7 @@ pub(super) struct Worker {
     report: NodeReport,
     activity: Option<PendingActivity>,
     node_addresses: NodeAddresses,
+    handler: SharedHandler,
     bundles: BundleExchange,
     bundle_status: watch::Receiver<Option<v1::BundleStatus>>,
     /// Callers waiting for a flush, and their deadlines.
@@ -159,6 +161,7 @@ impl Worker {
             report: NodeReport::default(),
             activity: None,
             node_addresses: NodeAddresses::default(),
+            handler: SharedHandler::default(),
             bundle_status: bundles.status.subscribe(),
             bundles,
             flushes: Vec::new(),
@@ -175,6 +178,10 @@ impl Worker {
 
     pub(super) fn status(&self) -> SharedStatus {
         Arc::clone(&self.status)
+    }
+
+    pub(super) fn handler(&self) -> SharedHandler {
+        self.handler.clone()
     }
 
     pub(super) fn bundles(&self) -> BundleExchange {
@@ -333,6 +340,8 @@ impl Worker {
             // A flush means that the agent is stopping, and needs its connection for the goodbye.
             ConnectionEvent::ProbeSucceeded { .. }
                 if self.has_sent_goodbye || !self.flushes.is_empty() => {}
+            // Moving to another member would lose the response to a running request.
+            ConnectionEvent::ProbeSucceeded { .. } if !self.handler.is_idle() => {}
             ConnectionEvent::ProbeSucceeded { address } => {
                 self.apply(Input::ProbeSucceeded { address }, now);
             }

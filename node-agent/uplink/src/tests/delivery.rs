@@ -20,14 +20,14 @@ use crate::{
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
-struct Setup {
+pub(super) struct Setup {
     pki: Pki,
     spool: TempDir,
     cluster: Cluster,
 }
 
 impl Setup {
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         Self {
             pki: Pki::new(),
             spool: TempDir::new().unwrap(),
@@ -39,7 +39,7 @@ impl Setup {
         FakeAggregator::start(&self.pki, name, &self.cluster, mode)
     }
 
-    fn config(&self, aggregators: &[&str]) -> UplinkConfig {
+    pub(super) fn config(&self, aggregators: &[&str]) -> UplinkConfig {
         UplinkConfig {
             aggregators: aggregators.iter().map(ToString::to_string).collect(),
             server_name: None,
@@ -105,7 +105,7 @@ async fn send(agent: &UplinkHandle, numbers: std::ops::Range<u64>) {
     }
 }
 
-async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
+pub(super) async fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TIMEOUT;
     while !condition() {
         assert!(
