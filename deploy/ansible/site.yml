@@ -13,6 +13,8 @@
 - name: Install the packages
   hosts: aggregators:agents
   become: true
+  # Gathering all facts reads /proc/1/environ, which triggers a warning on every host that has an agent.
+  gather_subset: [min]
   vars:
     packages: >-
       {{ (['tiercel-aggregator', 'tiercelctl'] if 'aggregators' in group_names else [])

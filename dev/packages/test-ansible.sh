@@ -45,7 +45,12 @@ are_agents_healthy 2
 step 'a new Slack URL is rotated on every member'
 play not-for-logs-second
 [ "$(changed_hosts)" = aggregator-1.example.org ] || fail "changed: $(changed_hosts)"
-[ "$(grep -c not-for-logs-second "$lab/received.jsonl")" = 3 ] || fail 'expected a test from each member'
+[ "$(grep -c not-for-logs-second "$lab/received.jsonl")" = 3 ] ||
+  fail "expected a test from each member: $(grep not-for-logs-second "$lab/received.jsonl")"
+
+step 'the playbook triggered no warnings on the agents'
+ctl alerts list --priority warning --limit 1000 --output json >"$lab/warnings"
+! grep -E '"hostname": ?"web-' "$lab/warnings" || fail 'found unexpected alerts'
 
 step 'a reinstalled first member does not start a second cluster'
 on aggregator-1 dpkg --purge tiercel-aggregator
