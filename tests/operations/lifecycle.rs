@@ -104,6 +104,7 @@ mod cases {
         renamed_pager_resolves_its_pages,
         restored_copy_sends_nothing_until_resumed,
         root_ignores_planted_links,
+        rotation_never_tests_the_old_secret,
         single_sign_on_after_init,
         state_is_private,
         tiercelctl_works_through_a_proxy,

@@ -312,12 +312,17 @@ impl Relay {
         .await)
     }
 
-    pub(super) async fn test_locally(&self, test: &TestNotification) -> MemberTest {
+    pub(super) async fn test_locally(
+        &self,
+        test: &TestNotification,
+    ) -> Result<MemberTest, Declined> {
         // A test often comes right after a rotation, which this member may still be copying.
-        let secrets_version = self.cluster.read(|state| state.secrets().version());
-        self.config
-            .wait_for_secrets(secrets_version, PEER_TIMEOUT / 2)
-            .await;
+        let wait = self
+            .config
+            .wait_for_secrets(test.secrets_version, PEER_TIMEOUT / 2);
+        if !wait.await {
+            return Err(Declined::OutOfSync);
+        }
 
         let result = test.send(&self.config.get(), self.cluster.name()).await;
         if result.delivered {
@@ -328,7 +333,7 @@ impl Relay {
                 Contact::Succeeded,
             );
         }
-        result
+        Ok(result)
     }
 
     async fn test_on(
@@ -337,7 +342,7 @@ impl Relay {
         test: &TestNotification,
     ) -> Result<MemberTest, Declined> {
         if member == self.cluster.member_id() {
-            return Ok(self.test_locally(test).await);
+            return self.test_locally(test).await;
         }
 
         let settings = self.describe(member, &test.receiver, Feed::Alerts).await?;
@@ -407,9 +412,11 @@ impl TestReceiver for Relay {
         Box::pin(join_all(members.into_iter().map(|status| async move {
             let Member { name, raft, .. } = status.member;
             let result = self.test_on(status.member_id, test).await;
+            // This member is never skipped, so that a test can't pass without sending anything.
+            let is_peer = status.member_id != self.cluster.member_id();
             result.unwrap_or_else(|declined| MemberTest {
                 member: if name.is_empty() { raft } else { name },
-                skipped: !matches!(declined, Declined::Unusable),
+                skipped: is_peer && !matches!(declined, Declined::Unusable),
                 error: Some(format!("member {} {declined}", status.member_id)),
                 ..MemberTest::default()
             })

@@ -74,7 +74,7 @@ impl<M: Members> RelayService<M> {
             ),
             Task::Notify(task) => encode(&self.notify(&task, received_at).await),
             Task::Store(task) => encode(&self.store(&receiver, &task).await),
-            Task::Test(test) => encode(&Ok(self.relay.test_locally(&test).await)),
+            Task::Test(test) => encode(&self.relay.test_locally(&test).await),
         }
     }
 

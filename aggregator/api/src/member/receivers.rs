@@ -28,6 +28,8 @@ pub struct TestNotification {
     pub at: UnixMillis,
     /// Whether the result may quote the receiver, whose response can contain secrets.
     pub may_quote: bool,
+    /// A member with older secrets would test the wrong ones.
+    pub secrets_version: u64,
 }
 
 impl TestNotification {
@@ -54,6 +56,7 @@ impl TestNotification {
             key,
             at,
             may_quote,
+            ..
         } = self;
         let notifier = config.receivers.notifier(receiver).context(
             "this member cannot use the receiver; run `tiercelctl cluster doctor` for the reason",

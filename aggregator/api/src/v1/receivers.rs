@@ -77,6 +77,9 @@ pub(crate) async fn test(
         hint: "try again when it finishes".to_owned(),
     })?;
 
+    let mut secrets_version = 0;
+    api.view
+        .read(&mut |state| secrets_version = state.secrets().version());
     let notification = TestNotification {
         receiver: name.as_str().into(),
         author: principal.confirmed_author(&api)?.to_string(),
@@ -84,6 +87,7 @@ pub(crate) async fn test(
         at: api.view.now(),
         // Anyone who can change the configuration can obtain the secrets anyway.
         may_quote: principal.has_permission(Permission::ManageConfig),
+        secrets_version,
     };
 
     let change = Change::new("test receiver", &name, "", "");
