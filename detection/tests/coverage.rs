@@ -13,7 +13,7 @@ const INTRODUCTION: &str = "# What the built-in rules detect
 
 `make bench-detection` runs [Atomic Red Team](https://github.com/redcanaryco/atomic-red-team) tests on disposable Debian systems. A test
 *notifies* if an alert reports the technique itself, rather than a side effect, at Warning priority or higher. Those are the alerts that
-the default route sends to a person. These results are from January 9, 2027, with all three rule sets running on the Tiercel agent:
+the default route sends to a person. These results are from January 10, 2027, with all three rule sets running on the Tiercel agent:
 
 | Rule set | Malicious tests that notify (out of 84) | Detected at any priority | Benign-looking tests flagged (out of 18) |
 |---|---|---|---|
