@@ -78,8 +78,6 @@ mod legacy {
     pub(crate) const SYS_utimes: i64 = -15;
     pub(crate) const SYS_futimesat: i64 = -16;
     pub(crate) const SYS_poll: i64 = libc::SYS_ppoll;
-    // arm64 has this syscall, but libc doesn't define its number.
-    pub(crate) const SYS_fchmodat2: i64 = 452;
 
     /// Translates a legacy syscall such as `open` to its replacement, such as `openat`, and returns
     /// the new number and arguments. Other syscalls pass through unchanged.
