@@ -182,7 +182,7 @@ registry = {config_path = "/etc/containerd/certs.d"}
 cni = {bin_dir = "/usr/lib/cni", conf_dir = "/etc/cni/net.d"}
 EOF
   # The release test's registry runs in the control plane's network.
-  echo "server = \"http://${IPV6:+[}$control_plane${IPV6:+]}:5000\"" \
+  echo "[host.\"http://${IPV6:+[}$control_plane${IPV6:+]}:5000\"]" \
     >"$etc/containerd/certs.d/127.0.0.1:5000/hosts.toml"
   cat >"$etc/kubernetes/kubelet.yaml" <<EOF
 apiVersion: kubelet.config.k8s.io/v1beta1
